@@ -196,7 +196,7 @@ impl ControllerHost {
             return;
         };
         let bytes = work_bytes(&leading.cache);
-        let bytes = leading.effort.bytes(bytes, self.clock.now());
+        let bytes = leading.effort.work_size(bytes, self.clock.now());
         if bytes < LONG_BYTES_MIN {
             return self.run_steps(PendingChanges::map_next);
         }
@@ -230,7 +230,7 @@ impl ControllerHost {
         let began = self.clock.now();
         let took = || self.clock.now().saturating_sub(began);
         while next(pending_changes, &self.controllers, cache, queues) && took() < MAPPING_BUDGET {}
-        effort.note(took(), began);
+        effort.record_step(took(), began);
     }
 
     /// The next key of any controller. Controllers take turns, so that a busy one cannot starve the others. `None`
@@ -281,7 +281,7 @@ impl ControllerHost {
             wall: self.clock.wall(),
             seed: self.entropy.next_u64(),
         };
-        let bytes = leading.effort.bytes(work_bytes(&leading.cache), now);
+        let bytes = leading.effort.work_size(work_bytes(&leading.cache), now);
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
             // A panic is caught for each key separately, so no key is lost.
@@ -306,7 +306,7 @@ impl ControllerHost {
             took,
         } = reconciled;
         let now = self.clock.now();
-        leading.effort.note(took, now);
+        leading.effort.record_step(took, now);
         if let Ok(outcome) = &mut outcome {
             leading.churn.hold_back(outcome, now);
         }

@@ -1,7 +1,8 @@
 //! [`Dispatcher`] sends pods to the nodes: it has one [`NodeSession`](super::session::NodeSession) for each Node
 //! object, and works out what each node must receive after a change.
 //!
-//! It does not place pods: a pod's node is its `spec.nodeName`. A node's address is in its registration.
+//! The scheduler has already chosen each pod's node (`spec.nodeName`). A node's address is in its registration.
+//! After a recovery, a node may run pods that the store has lost. Writing these pods back is called *adoption*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -48,7 +49,7 @@ use leases::Leases;
 use readers::Readers;
 use sessions::SessionHandle;
 
-/// Pause before pods that could not be written are tried again.
+/// The delay before a failed adoption is retried.
 const ADOPTION_RETRY_DELAY_MS: u64 = 500;
 
 /// The node on which a pod was last seen bound.
@@ -56,14 +57,14 @@ const ADOPTION_RETRY_DELAY_MS: u64 = 500;
 struct PlacedPod {
     node: String,
     uid: String,
-    /// The ConfigMaps and Secrets that it reads.
+    /// The ConfigMaps and Secrets that the pod reads.
     reads: BTreeSet<Read>,
 }
 
-/// What exists only while this node leads.
+/// The state that exists only while this node leads.
 struct LeaderState {
     term: Term,
-    /// Known soon after the cache is complete; there are no sessions before.
+    /// The cluster's id, known soon after the cache is complete. No session is opened until the id is known.
     cluster: Option<ClusterId>,
     /// The leader's own peer address, once the cluster is known.
     leader: String,
@@ -71,12 +72,12 @@ struct LeaderState {
     sessions: BTreeMap<String, SessionHandle>,
     /// Nodes whose session may no longer match their Node object.
     changed_nodes: BTreeSet<String>,
-    /// The node of every bound pod. Invariant: the nodes have received these pods, or will when their session opens.
+    /// The node of every bound pod. Invariant: each node has received its pods, or gets them when its session opens.
     placed: BTreeMap<ObjectKey, PlacedPod>,
     /// The nodes whose pods read each ConfigMap and Secret.
     readers: Readers,
-    /// Nodes whose adopted pods were written, but are not in the cache yet. Each receives all its pods as soon as the
-    /// cache reaches the revision of that write.
+    /// Nodes whose adopted pods were written, but are not in the cache yet. Each of these nodes receives all its pods
+    /// as soon as the cache reaches the revision of the write.
     pending_adoptions: BTreeMap<String, PendingAdoption>,
     /// The state at the start of the epoch. Empty unless the epoch started with a recovery.
     initial: InitialState,
@@ -84,8 +85,8 @@ struct LeaderState {
     leases: Leases,
     /// UIDs of the unique pods that were bound when this node began to lead.
     inherited_pods: BTreeSet<String>,
-    /// Replies to acknowledge once a quorum has confirmed that this node leads. `is_confirming` is true while the
-    /// confirmation for earlier replies is in flight.
+    /// Nodes' replies that are acknowledged once a quorum has confirmed that this node leads. `is_confirming` is true
+    /// while the confirmation for earlier replies is in flight.
     replies: Vec<NodeReplied>,
     is_confirming: bool,
 }
@@ -115,7 +116,7 @@ pub struct Dispatcher {
     entropy: Entropy,
     submit: Recipient<Submit>,
     peer: Addr<RaftPeer>,
-    /// Receives a message for every answer of a node.
+    /// Is notified whenever a node answers.
     last_contact: Recipient<NodeContact>,
     metrics: ClusterMetrics,
     /// The state for a cache that is being filled; never set together with `leading`.
@@ -168,8 +169,8 @@ impl Dispatcher {
             return;
         };
         let epoch = leading.cluster.map_or(0, |cluster| cluster.epoch);
-        let known = leading.initial.of_node(&ready.name);
-        let adoptions = adoptions(&leading.cache, &ready.name, epoch, &ready.held, &known);
+        let initial_pods = leading.initial.of_node(&ready.name);
+        let adoptions = adoptions(&leading.cache, &ready.name, epoch, &ready.held, &initial_pods);
         if adoptions.is_empty() {
             return leading.assign_all(&ready.name);
         }
@@ -205,10 +206,10 @@ impl Dispatcher {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        let reached = leading.cache.revision();
+        let cache_revision = leading.cache.revision();
         let (ready, awaited) = std::mem::take(&mut leading.pending_adoptions)
             .into_iter()
-            .partition(|(_, awaited)| awaited.revision <= reached);
+            .partition(|(_, awaited)| awaited.revision <= cache_revision);
         leading.pending_adoptions = awaited;
         for (name, awaited) in &ready {
             if leading
@@ -224,8 +225,8 @@ impl Dispatcher {
         }
     }
 
-    /// Writes an Event for each pod that says whether it was adopted. That is read from the store, not from the result
-    /// of the write: a write with an unknown outcome is retried, and then conflicts with its own first attempt.
+    /// Writes an Event for each pod, saying whether the pod was adopted. The store decides this, not the write's
+    /// result: a write with an unknown outcome is retried, and the retry may conflict with the first attempt.
     fn report_adoptions(&mut self, node: &str, adoptions: &[Adoption]) {
         let Some(leading) = &self.leading else { return };
         let now = self.clock.wall();
@@ -328,7 +329,7 @@ impl LeaderState {
         self.send_update(node, true, update);
     }
 
-    /// Sends a node the changes of its pods, with those ConfigMaps and Secrets that it does not have yet.
+    /// Sends a node the changes of its pods, and the ConfigMaps and Secrets that the node does not have yet.
     fn send_update(&mut self, node: &str, full: bool, update: NodeUpdate) {
         let Some(handle) = self.sessions.get_mut(node) else {
             return;
@@ -341,27 +342,27 @@ impl LeaderState {
         }
     }
 
-    /// Records where a pod is bound now. Returns where it was bound before, if that has changed.
+    /// Records where a pod is bound now. Returns the previous placement if the pod was moved, replaced or deleted.
     fn update_placement(&mut self, key: &ObjectKey) -> Option<PlacedPod> {
-        let now = self.cache.get::<Pod>(key).and_then(|pod| placement(pod));
-        let before = match now.clone() {
-            Some(now) => self.placed.insert(key.clone(), now),
+        let current = self.cache.get::<Pod>(key).and_then(|pod| placement(pod));
+        let before = match current.clone() {
+            Some(current) => self.placed.insert(key.clone(), current),
             None => self.placed.remove(key),
         };
         let reads_at = |placed_pod: &PlacedPod| (placed_pod.node.clone(), placed_pod.reads.clone());
-        let (read_before, read_now) = (before.as_ref().map(reads_at), now.as_ref().map(reads_at));
+        let (read_before, read_now) = (before.as_ref().map(reads_at), current.as_ref().map(reads_at));
         if read_before != read_now {
             read_before.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
             read_now.inspect(|(node, reads)| self.readers.add_pod(node, reads));
         }
         let is_unmoved = |before: &PlacedPod| {
-            let now = now.as_ref().map(|now| (&now.node, &now.uid));
-            now == Some((&before.node, &before.uid))
+            let current = current.as_ref().map(|current| (&current.node, &current.uid));
+            current == Some((&before.node, &before.uid))
         };
         before.filter(|before| !is_unmoved(before))
     }
 
-    /// The claim that a volume is for.
+    /// The PersistentVolumeClaim that a volume is bound to.
     fn claim_of(&self, volume: &ObjectKey) -> Option<ObjectKey> {
         let spec = self.cache.get::<PersistentVolume>(volume)?.spec.as_ref()?;
         let owner = spec.claim_ref.as_ref()?;
@@ -381,7 +382,7 @@ impl LeaderState {
                 "pods" => drop(pods.insert(key())),
                 "configmaps" => drop(objects.insert(Read::ConfigMap(key()))),
                 "secrets" => {
-                    objects.extend(readers::claims_with(&self.cache, &change.key));
+                    objects.extend(readers::claims_needing_secret(&self.cache, &change.key));
                     objects.insert(Read::Secret(key()));
                 }
                 "persistentvolumeclaims" => drop(objects.insert(Read::Claim(key()))),
@@ -421,9 +422,9 @@ impl LeaderState {
 #[derive(Default)]
 struct NodeUpdate {
     upsert: Vec<WireAssignment>,
-    /// UIDs of pods that are no longer wanted.
+    /// UIDs of pods that the node must no longer run.
     remove: Vec<String>,
-    /// ConfigMaps and Secrets that its pods read and that may have changed.
+    /// ConfigMaps and Secrets that the node's pods read and that may have changed.
     reads: BTreeSet<Read>,
 }
 
@@ -549,7 +550,7 @@ impl Handler<AdoptionFinished> for Dispatcher {
             return;
         }
         if finished.outcomes.iter().any(Result::is_err) {
-            // The next attempt detects the pods that this attempt may have written.
+            // This attempt may have written some of the pods. The next attempt will find those in the store.
             ctx.notify_later(
                 finished.ready,
                 Duration::from_millis(ADOPTION_RETRY_DELAY_MS),

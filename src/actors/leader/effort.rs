@@ -1,6 +1,6 @@
 //! [`Effort`] decides whether the work of the controllers or the scheduler is too slow to run on Raft's thread.
 //!
-//! That is the case in a large cluster. A few objects can cause slow work too, if they are large or affect each other.
+//! The work is slow in a large cluster. It can also be slow with a few objects that are large or affect each other.
 
 use std::time::Duration;
 
@@ -18,16 +18,16 @@ pub(super) struct Effort {
 }
 
 impl Effort {
-    /// Notes how long a step took.
-    pub(super) fn note(&mut self, took: Duration, now: Duration) {
+    /// Records how long a step took.
+    pub(super) fn record_step(&mut self, took: Duration, now: Duration) {
         if took >= SLOW_STEP_THRESHOLD {
             self.slow_until = now + OFFLOAD_PERIOD;
         }
     }
 
-    /// The size of the next step's input, in bytes, for [`Workers::run`](crate::env::workers::Workers::run). `bytes` is
-    /// the caller's estimate.
-    pub(super) fn bytes(&self, bytes: usize, now: Duration) -> usize {
+    /// Returns the work size to pass to [`Workers::run`](crate::env::workers::Workers::run). Normally this is `bytes`,
+    /// the caller's estimate. After a slow step, the size is raised so that the work runs on another thread.
+    pub(super) fn work_size(&self, bytes: usize, now: Duration) -> usize {
         if now < self.slow_until {
             bytes.max(LONG_BYTES_MIN)
         } else {
@@ -41,13 +41,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn after_a_long_step_the_next_ones_run_beside_rafts_thread() {
+    fn after_a_slow_step_the_next_steps_run_on_another_thread() {
         let mut effort = Effort::default();
         let now = Duration::from_secs(1);
-        effort.note(SLOW_STEP_THRESHOLD / 2, now);
-        assert_eq!(effort.bytes(1, now), 1);
-        effort.note(SLOW_STEP_THRESHOLD, now);
-        assert_eq!(effort.bytes(1, now), LONG_BYTES_MIN);
-        assert_eq!(effort.bytes(1, now + OFFLOAD_PERIOD), 1);
+        effort.record_step(SLOW_STEP_THRESHOLD / 2, now);
+        assert_eq!(effort.work_size(1, now), 1);
+        effort.record_step(SLOW_STEP_THRESHOLD, now);
+        assert_eq!(effort.work_size(1, now), LONG_BYTES_MIN);
+        assert_eq!(effort.work_size(1, now + OFFLOAD_PERIOD), 1);
     }
 }

@@ -1,10 +1,11 @@
 //! [`Informer`] keeps the leader's only cache of decoded objects, and informs the leader's other actors of changes.
 //!
-//! Every object is decoded once and shared. A clone of the cache is cheap and immutable, so each reader works on the
-//! state that it received last. When this node becomes the leader, the cache is filled in batches. Between batches the
-//! node's only thread does its other work, so writes are served and followers still receive heartbeats. On a node that
-//! does not lead, the cache is empty; an old cache is freed on a worker thread. Pods that are not in use are kept only
-//! as JSON ([`PodRelease`]).
+//! The actors that use the cache are its *readers*. Every object is decoded once and shared. A clone of the cache is
+//! cheap and immutable, so each reader works on the clone that it received last.
+//!
+//! When this node becomes the leader, the cache is filled in batches. Between batches the node's only thread does its
+//! other work, so writes are served and followers still receive heartbeats. On a node that does not lead, the cache is
+//! empty. A periodic *sweep* drops the decoded form of unused pods and keeps only their JSON ([`PodRelease`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::resource::Cache;
 use crate::resource::cache::{AppliedChanges, Change, Filling, PodRelease};
 use crate::store::{Event, View};
 
-/// The pause between two pieces of a sweep, in which other work has its turn.
+/// The delay between two batches of a sweep, so that other work can run.
 const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
 
 /// Sent to a reader while a new leader fills its cache. The reader should record these objects but not act on them
@@ -28,12 +29,12 @@ const SWEEP_BATCH_DELAY: Duration = Duration::from_millis(10);
 pub struct CacheGrew {
     /// The newest state.
     pub view: View,
-    /// The objects so far.
+    /// The objects that have been read so far.
     pub cache: Cache,
     /// The objects that were added, changed or deleted since the previous message.
     pub changes: Arc<Vec<Change>>,
-    /// The same changes as the store has them, including kinds that are not cached. An object that is new to the cache
-    /// has no previous record.
+    /// The same changes as store events, including kinds that are not cached. The event for an object that is new to
+    /// the cache has no previous record.
     pub events: Arc<Vec<Event>>,
 }
 
@@ -56,15 +57,15 @@ pub struct CacheChanged {
     pub cache: Cache,
     /// What changed, in order.
     pub changes: Arc<Vec<Change>>,
-    /// The same changes as the store has them, including kinds that are not cached.
+    /// The same changes as store events, including kinds that are not cached.
     pub events: Arc<Vec<Event>>,
 }
 
-/// Sent to a reader: this node no longer leads. Forget everything, even a cache that was never complete.
+/// Sent to a reader: this node no longer leads. The reader must drop its state, even if the cache was never complete.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheEnded(
-    #[expect(dead_code, reason = "the last one to drop it frees what it holds")] Arc<RetiredCache>,
+    #[expect(dead_code, reason = "only held, so that the last reader frees the cache")] Arc<RetiredCache>,
 );
 
 /// A former leader's cache. Freeing it takes a second with 150,000 pods, so it is freed on a worker thread when the
@@ -122,7 +123,7 @@ enum State {
     Complete(Cache),
 }
 
-/// The actor. Invariant: the next batch is scheduled exactly while the state is `Filling`.
+/// The actor that owns the cache. Invariant: the next batch is scheduled if and only if the state is `Filling`.
 pub struct Informer {
     readers: Vec<CacheReader>,
     workers: Workers,
@@ -154,8 +155,8 @@ impl Informer {
         else {
             return;
         };
-        let taken = filling.read_piece(&view);
-        self.announce_growth(&view, filling.cache(), taken);
+        let applied = filling.read_piece(&view);
+        self.announce_growth(&view, filling.cache(), applied);
         if let Some(cache) = filling.complete_cache() {
             for reader in &self.readers {
                 let cache = cache.clone();
@@ -175,9 +176,9 @@ impl Informer {
         };
     }
 
-    fn announce_growth(&self, view: &View, cache: &Cache, taken: AppliedChanges) {
-        log_unreadable(taken.unreadable);
-        let (changes, events) = (Arc::new(taken.changes), Arc::new(taken.events));
+    fn announce_growth(&self, view: &View, cache: &Cache, applied: AppliedChanges) {
+        log_unreadable(applied.unreadable);
+        let (changes, events) = (Arc::new(applied.changes), Arc::new(applied.events));
         for reader in &self.readers {
             reader.grew.do_send(CacheGrew {
                 view: view.clone(),
@@ -194,7 +195,7 @@ impl Informer {
         if let State::Complete(cache) = &mut self.state {
             let swept = self.release.sweep(cache);
             if swept.released > 0 {
-                // The readers' older clones still hold these pods.
+                // Send the readers a new clone, because their old clones keep the decoded pods in memory.
                 announce_changes(&self.readers, cache, Vec::new(), &Arc::default());
             }
             is_finished = swept.is_finished;
@@ -214,7 +215,7 @@ impl Informer {
     }
 }
 
-/// Sends the complete cache to all readers, after these changes.
+/// Sends all readers these changes, together with the cache that contains them.
 fn announce_changes(
     readers: &[CacheReader],
     cache: &Cache,
@@ -231,7 +232,7 @@ fn announce_changes(
     }
 }
 
-/// Logs stored objects that this program cannot read, once for all readers.
+/// Logs stored objects that cannot be decoded. Doing this here logs each object once, not once per reader.
 fn log_unreadable(unreadable: Vec<(String, serde_json::Error)>) {
     for (key, error) in unreadable {
         tracing::error!(key, %error, "a stored object cannot be read and is ignored");
@@ -272,13 +273,13 @@ impl Handler<Applied> for Informer {
                 filling,
                 ..
             } => {
-                let taken = filling.apply_events(&view, &events);
+                let applied = filling.apply_events(&view, &events);
                 *newest = view;
-                self.announce_growth(newest, filling.cache(), taken);
+                self.announce_growth(newest, filling.cache(), applied);
             }
             State::Complete(cache) => {
                 let (changes, unreadable) = cache.apply(&events);
-                assert_eq!(cache.revision(), view.revision(), "no event is missing");
+                assert_eq!(cache.revision(), view.revision(), "the cache has missed an event");
                 log_unreadable(unreadable);
                 self.release.on_changes(cache, &changes);
                 announce_changes(&self.readers, cache, changes, &events);

@@ -1,8 +1,9 @@
 //! [`MachineKeeper`] runs on the leader: it asks the cloud which machines exist, and starts and stops them as
 //! `control/machines.rs` decides. It also removes the Nodes of deleted machines, and tracks the monthly cost.
 //!
-//! If there is no leader for a minute, every member starts machines: the cloud may have reclaimed a majority, and this
-//! member may be the last one. The member writes the Events about that when there is a leader again.
+//! If there is no leader for a minute, every member starts machines on its own. The cloud may have reclaimed most of
+//! the voters' machines, so any member may be the last one. The member writes Events about these starts once there is
+//! a leader again.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -27,16 +28,17 @@ use crate::resource::cache::nodes::is_ready;
 use crate::resource::cache::{Cached, Change};
 use crate::resource::{Cache, ObjectKey, Request};
 
-/// How often the cloud is asked. Azure wants a request for each machine, and allows some thousand an hour.
+/// How often the cloud is polled. Azure needs one request per machine, and allows a few thousand requests an hour.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// How often the cost ledger is written while the machines do not change. A new leader continues from its last entry.
+/// How often the ledger (the record of this month's cost) is written while the machines do not change. A new leader
+/// continues from the stored ledger.
 const LEDGER_WRITE_INTERVAL: SignedDuration = SignedDuration::from_mins(10);
 /// The maximum number of silent nodes whose machines are looked up in one check.
 const SILENT_NODES_MAX: usize = 16;
 
 /// The maximum number of Events that wait for a leader. A machine that fails to start causes a few dozen per day.
 const UNSENT_EVENTS_MAX: usize = 100;
-/// After this time without a leader, a node starts machines itself. An election takes a second.
+/// After this time without a leader, a node starts machines itself. A normal election takes only a second.
 const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The dependencies of [`MachineKeeper`].
@@ -47,7 +49,7 @@ pub struct Dependencies {
     pub options: MachineOptions,
     /// Submits writes, only while this node leads.
     pub submit: Recipient<Submit>,
-    /// Submits writes through any leader.
+    /// Submits writes to the current leader, which may be another node.
     pub report: Recipient<Submit>,
     /// The names of the nodes that vote.
     pub voters: Box<dyn Fn() -> BTreeSet<String>>,
@@ -89,7 +91,7 @@ struct StartFinished {
 #[rtype(result = "()")]
 struct UnsentEvents(Vec<Request>);
 
-/// What exists only while this node leads.
+/// The state that exists only while this node leads.
 struct Leading {
     cache: Cache,
     /// Pods that wait for a node with enough free resources.
@@ -115,7 +117,7 @@ impl Leading {
         self.cache = cache;
     }
 
-    /// The number of pods that have no running machine.
+    /// The number of pods that wait for capacity or are on a node that is not ready.
     fn interrupted_pods(&self) -> usize {
         let nodes = self.cache.list();
         let not_ready = nodes.filter(|(_, node)| !is_ready(node));
@@ -133,11 +135,11 @@ pub struct MachineKeeper {
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
     leadership: u64,
     leading: Option<Leading>,
-    /// Whether the cache of `leading` is complete.
-    leads: bool,
+    /// Whether this node leads and the cache in `leading` is complete.
+    is_leading: bool,
     /// The time at which the leader was lost, on this node's clock, and the machine starts attempted since then.
     leaderless: Option<(Duration, Fleet)>,
-    /// The Events about those attempts. They wait until a leader can write them.
+    /// The Events about machine starts without a leader. They are kept until a leader can write them.
     unsent_events: Vec<Request>,
     request_in_flight: bool,
     /// The last request to the cloud failed.
@@ -151,7 +153,7 @@ impl MachineKeeper {
             deps,
             leadership: 0,
             leading: None,
-            leads: false,
+            is_leading: false,
             leaderless: None,
             unsent_events: Vec::new(),
             request_in_flight: false,
@@ -160,7 +162,7 @@ impl MachineKeeper {
     }
 
     fn poll_cloud(&mut self, ctx: &mut Context<Self>) {
-        if self.leads || (self.deps.has_leader)() {
+        if self.is_leading || (self.deps.has_leader)() {
             self.leaderless = None;
             self.send_queued_events(ctx);
         } else {
@@ -172,22 +174,22 @@ impl MachineKeeper {
                 return;
             }
         }
-        if self.request_in_flight || !self.leads && self.leaderless.is_none() {
+        if self.request_in_flight || !self.is_leading && self.leaderless.is_none() {
             return;
         }
         self.request_in_flight = true;
-        let cache = self.leading.as_ref().filter(|_| self.leads);
+        let cache = self.leading.as_ref().filter(|_| self.is_leading);
         let cache = cache.map(|leading| &leading.cache);
         let now = self.deps.clock.wall();
-        let silent = cache
+        let unready = cache
             .map(|cache| unready_nodes(cache, now))
             .unwrap_or_default();
         let has_pools = !self.deps.options.pools.is_empty();
         let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
         let me = ctx.address();
         let task = async move {
-            let silent = silent.into_iter().take(SILENT_NODES_MAX);
-            let deleted = silent.map(async |(node, machine, boot)| {
+            let unready = unready.into_iter().take(SILENT_NODES_MAX);
+            let deleted = unready.map(async |(node, machine, boot)| {
                 let status = cloud.instance_status(&machine, &boot).await;
                 (status == Ok(InstanceStatus::Deleted)).then_some(node)
             });
@@ -238,7 +240,7 @@ impl MachineKeeper {
             writes.push(ledger.write(&leading.cache));
             leading.written = (now, running);
         }
-        let sight = FleetSnapshot {
+        let snapshot = FleetSnapshot {
             cache: &leading.cache,
             machines,
             pending: &leading.pending,
@@ -247,14 +249,14 @@ impl MachineKeeper {
         };
         let orders = leading
             .fleet
-            .reconcile(options, sight, ledger.cost(), entropy);
+            .reconcile(options, snapshot, ledger.cost(), entropy);
         writes.extend(orders.writes);
         for order in &orders.machines {
             if let Order::Stop(machine) = order {
                 leading.stopped.insert(machine.id.clone());
             }
         }
-        self.carry_out(orders.machines, ctx);
+        self.execute_orders(orders.machines, ctx);
         writes
     }
 
@@ -264,7 +266,7 @@ impl MachineKeeper {
             return;
         };
         let now = self.deps.clock.wall();
-        let sight = FleetSnapshot {
+        let snapshot = FleetSnapshot {
             cache: &Cache::default(),
             machines,
             pending: &BTreeSet::new(),
@@ -273,20 +275,20 @@ impl MachineKeeper {
         };
         let spent = (self.deps.spent)(now);
         let entropy = &mut self.deps.entropy;
-        let orders = fleet.reconcile(&self.deps.options, sight, spent, entropy);
+        let orders = fleet.reconcile(&self.deps.options, snapshot, spent, entropy);
         if !orders.machines.is_empty() {
             tracing::warn!("there is no leader: this node starts machines itself");
         }
         self.queue_events(orders.writes);
-        self.carry_out(orders.machines, ctx);
+        self.execute_orders(orders.machines, ctx);
     }
 
-    fn carry_out(&self, orders: Vec<Order>, ctx: &mut Context<Self>) {
+    fn execute_orders(&self, orders: Vec<Order>, ctx: &mut Context<Self>) {
         for order in orders {
             let (cloud, leadership) = (self.deps.cloud.clone(), self.leadership);
-            let (me, was_leaderless) = (ctx.address(), !self.leads);
+            let (me, was_leaderless) = (ctx.address(), !self.is_leading);
             let task = async move {
-                if let Some((machine, started)) = carry_out(&*cloud, order).await {
+                if let Some((machine, started)) = execute_order(&*cloud, order).await {
                     me.do_send(StartFinished {
                         leadership,
                         was_leaderless,
@@ -316,7 +318,7 @@ impl MachineKeeper {
             let Ok(replies) = report.send(Submit(events.clone())).await else {
                 return; // the node is stopping
             };
-            let refused = events
+            let events_to_retry = events
                 .into_iter()
                 .zip(replies)
                 .filter_map(|(event, reply)| {
@@ -331,12 +333,12 @@ impl MachineKeeper {
                     }
                     may_succeed.then_some(event)
                 });
-            me.do_send(UnsentEvents(refused.collect()));
+            me.do_send(UnsentEvents(events_to_retry.collect()));
         };
         ctx.spawn(reporting.into_actor(self));
     }
 
-    /// Submits writes without waiting for the result. A failed write is decided again at the next check.
+    /// Submits writes without waiting for the result. If a write fails, the next poll decides again what to write.
     fn write(&self, writes: Vec<Request>) {
         if !writes.is_empty() {
             self.deps.submit.do_send(Submit(writes));
@@ -345,7 +347,7 @@ impl MachineKeeper {
 }
 
 /// Asks the cloud to start or stop a machine. For a start, returns its result.
-async fn carry_out(cloud: &dyn Cloud, order: Order) -> Option<(Machine, Started)> {
+async fn execute_order(cloud: &dyn Cloud, order: Order) -> Option<(Machine, Started)> {
     match order {
         Order::Start(machine) => {
             tracing::info!(
@@ -401,7 +403,7 @@ impl Handler<MachinesListed> for MachineKeeper {
         match listed.machines {
             Ok(Some(machines)) => {
                 self.is_cloud_failing = false;
-                if self.leads {
+                if self.is_leading {
                     writes.extend(self.decide(&machines, ctx));
                 } else {
                     self.decide_without_leader(&machines, ctx);
@@ -436,17 +438,17 @@ impl Handler<StartFinished> for MachineKeeper {
         tracing::info!(machine = machine.name, ?started, "asked for a machine");
         let is_current = leadership == self.leadership;
         let (empty, no_voters, no_pods) = (Cache::default(), BTreeSet::new(), BTreeSet::new());
-        let mut forgotten = Fleet::default();
+        let mut throwaway_fleet = Fleet::default();
         let (fleet, cache) = match (&mut self.leading, &mut self.leaderless) {
             (Some(leading), _) if is_current && !was_leaderless => {
                 (&mut leading.fleet, &leading.cache)
             }
             (_, Some((_, fleet))) if is_current && was_leaderless => (fleet, &empty),
-            // There is a leader again, and it does not know about this start.
-            _ if was_leaderless => (&mut forgotten, &empty),
+            // There is a leader again, and its `Fleet` does not know about this start. Only the Events are needed.
+            _ if was_leaderless => (&mut throwaway_fleet, &empty),
             _ => return,
         };
-        let sight = FleetSnapshot {
+        let snapshot = FleetSnapshot {
             cache,
             machines: &[],
             pending: &no_pods,
@@ -454,7 +456,7 @@ impl Handler<StartFinished> for MachineKeeper {
             now: self.deps.clock.wall(),
         };
         let entropy = &mut self.deps.entropy;
-        let events = fleet.on_started(&machine, &started, sight, entropy);
+        let events = fleet.on_started(&machine, &started, snapshot, entropy);
         let events = events.into_iter().collect();
         if was_leaderless {
             self.queue_events(events);
@@ -497,7 +499,7 @@ impl Handler<CacheBegan> for MachineKeeper {
         if let Some(leading) = &mut self.leading {
             leading.ledger = Ledger::read(&leading.cache);
         }
-        self.leads = true;
+        self.is_leading = true;
     }
 }
 
@@ -516,7 +518,7 @@ impl Handler<CacheEnded> for MachineKeeper {
 
     fn handle(&mut self, _: CacheEnded, _: &mut Self::Context) {
         self.leadership += 1;
-        (self.leads, self.request_in_flight) = (false, false);
+        (self.is_leading, self.request_in_flight) = (false, false);
         self.leading = None;
         self.deps.metrics.reset();
     }

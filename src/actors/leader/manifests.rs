@@ -1,10 +1,12 @@
 //! [`Manifests`] applies the operator's manifests after a cluster was bootstrapped or restored. The leader does this
 //! once per epoch.
 //!
-//! Each object is created, or merged into the existing one, by an ordinary write (RFC 7386: fields in the manifest win,
-//! other fields stay). The manifests are not enforced afterwards, so later changes stay. They are not applied after a
-//! recovery, because a recovered cluster still has its objects. A ConfigMap records that the manifests were applied; if
-//! the leader fails before writing it, the next leader finishes the work.
+//! Each object is created, or merged into the existing object, by an ordinary write (RFC 7386: fields in the manifest
+//! win, other fields stay). The manifests are not enforced afterwards, so users can change the objects. Manifests are
+//! not applied after `kagero recover`, because a recovered cluster still has its objects.
+//!
+//! A ConfigMap, the *marker*, records that the manifests were applied. If the leader fails before it writes the marker,
+//! the next leader applies the manifests again.
 
 use std::time::Duration;
 
@@ -25,14 +27,14 @@ use crate::resource::{PatchType, Reply, Request, Status, Verb, Writer};
 use crate::store::View;
 
 const WRITER: Writer = Writer { user: MANIFESTS };
-/// Namespace of an object that names none, as in kubectl.
+/// The namespace for an object that does not specify a namespace, as in kubectl.
 const NAMESPACE_DEFAULT: &str = "default";
 /// Namespace of the ConfigMap that marks that the manifests were applied.
 const MARKER_NAMESPACE: &str = "kube-system";
-/// What that ConfigMap contains if the leader had no manifests.
+/// The text in the marker ConfigMap if the leader had no manifests.
 const NO_MANIFESTS_NOTE: &str = "the first leader of this epoch was given no manifests";
-/// The maximum number of attempts to write an object. The first ones may fail, for example because the default
-/// namespaces are created at the same time.
+/// The maximum number of attempts to write an object. Early attempts may fail, for example because the default
+/// namespaces do not exist yet.
 const ATTEMPTS_MAX: usize = 20;
 /// Pause between two attempts.
 const RETRY_DELAY_MS: u64 = 500;
@@ -40,7 +42,7 @@ const RETRY_DELAY_MS: u64 = 500;
 /// One object of a manifest.
 #[derive(Clone, Debug)]
 pub struct Manifest {
-    /// Its file and its position there, for messages: `web.yaml, document 2`.
+    /// Where the object was read, for use in messages. For example: `web.yaml, document 2`.
     pub place: String,
     /// Its kind.
     kind: &'static Kind,
@@ -51,11 +53,11 @@ pub struct Manifest {
 
 /// Why a document is not a manifest.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoManifest {
+pub enum ManifestError {
     /// A field is missing.
     #[error("expected an object with apiVersion, kind and metadata.name; {0} is missing")]
     Missing(&'static str),
-    /// Its kind is not served.
+    /// The API server does not serve the document's kind.
     #[error("{kind} of {api_version} is not served")]
     NotServed {
         /// Its `apiVersion`.
@@ -67,18 +69,18 @@ pub enum NoManifest {
 
 impl Manifest {
     /// Reads a manifest from a document.
-    pub fn new(place: String, object: Value) -> Result<Self, NoManifest> {
+    pub fn new(place: String, object: Value) -> Result<Self, ManifestError> {
         let text = |pointer: &str, field| {
             let text = object.pointer(pointer).and_then(Value::as_str);
             let text = text.filter(|text| !text.is_empty());
-            text.map(str::to_owned).ok_or(NoManifest::Missing(field))
+            text.map(str::to_owned).ok_or(ManifestError::Missing(field))
         };
         let api_version = text("/apiVersion", "apiVersion")?;
         let kind = text("/kind", "kind")?;
         let name = text("/metadata/name", "metadata.name")?;
         let mut served = registry::kinds().iter();
         let served = served.find(|row| row.kind == kind && row.api_version() == api_version);
-        let kind = served.ok_or(NoManifest::NotServed { api_version, kind })?;
+        let kind = served.ok_or(ManifestError::NotServed { api_version, kind })?;
         let namespace = match text("/metadata/namespace", "") {
             _ if !kind.namespaced => String::new(),
             named => named.unwrap_or_else(|_| NAMESPACE_DEFAULT.to_owned()),
@@ -92,13 +94,13 @@ impl Manifest {
         })
     }
 
-    /// Whether other objects may need this one to exist first.
-    pub fn comes_first(&self) -> bool {
+    /// Whether the object is a Namespace. Namespaces are applied first, because other objects need them.
+    pub fn is_namespace(&self) -> bool {
         self.kind.kind == "Namespace"
     }
 
-    /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. Its tokens
-    /// contain the UID, so they stay valid in every cluster with the same secret.
+    /// Builds the create request. A ServiceAccount's UID is derived from `secret`, the cluster's secret. The account's
+    /// tokens contain the UID, so the tokens stay valid in every cluster with the same secret.
     fn create(&self, secret: Option<&ClusterSecret>) -> Request {
         let (resource, mut object) = (self.kind.resource_name(), self.object.clone());
         if let Some(metadata) = object["metadata"].as_object_mut() {
@@ -140,7 +142,7 @@ pub struct Dependencies {
     pub entropy: Entropy,
 }
 
-/// The actor. Invariant: a task runs only while this node leads.
+/// The actor that applies the manifests. Invariant: `task` runs only while this node leads.
 pub struct Manifests {
     deps: Dependencies,
     task: Option<SpawnHandle>,
@@ -151,7 +153,7 @@ impl Manifests {
     /// come first.
     pub fn new(mut deps: Dependencies) -> Self {
         deps.manifests
-            .sort_by_key(|manifest| !manifest.comes_first());
+            .sort_by_key(|manifest| !manifest.is_namespace());
         Self { deps, task: None }
     }
 }
@@ -236,7 +238,7 @@ impl Dependencies {
         }
     }
 
-    /// Creates an object, or merges it into the existing one. Tries again while that may help.
+    /// Creates an object, or merges it into the existing object. Retries after temporary errors.
     async fn apply(&self, manifest: &Manifest) -> Result<(), Status> {
         let mut last_error = None;
         for _ in 0..ATTEMPTS_MAX {
@@ -320,13 +322,14 @@ fn marker_key(name: &str) -> String {
 mod tests {
     use super::*;
 
-    /// A token contains its account's UID. With a random UID, a CI's token would be invalid after losing all machines.
+    /// A token contains its account's UID. If the UID were random, a token stored in a CI system would become invalid
+    /// when the cluster is rebuilt after losing all machines.
     #[test]
-    fn an_account_has_the_same_uid_wherever_the_secret_is_the_same() {
-        let uid = |name: &str, half: &str| {
+    fn a_service_accounts_uid_depends_only_on_its_name_and_the_cluster_secret() {
+        let uid = |name: &str, half_of_secret: &str| {
             let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": name, "uid": "x"}});
             let manifest = Manifest::new(String::new(), account).unwrap();
-            let secret = ClusterSecret::parse(&half.repeat(2)).unwrap();
+            let secret = ClusterSecret::parse(&half_of_secret.repeat(2)).unwrap();
             match manifest.create(Some(&secret)).verb {
                 Verb::Create(object) => object["metadata"]["uid"].as_str().unwrap().to_owned(),
                 other => panic!("{other:?}"),

@@ -1,5 +1,5 @@
-//! What runs only on the leader: the cache of all objects, the controllers, the scheduler, and a session with each
-//! node.
+//! The actors that work only on the leader: the cache of all objects, the controllers, the scheduler, and one session
+//! with each node.
 
 mod adoption;
 mod clocks;

@@ -1,4 +1,4 @@
-//! Converts a node's description into Kubernetes' `NodeStatus`, and into metrics.
+//! Converts a node's description (its reply to the leader's poll) into Kubernetes' `NodeStatus`, and into metrics.
 //!
 //! This module does no I/O. Heartbeats come every two seconds and are not replicated. So `lastHeartbeatTime` is the
 //! time of the last status write, not of the last heartbeat. Resource usage goes only to the metrics, because it
@@ -13,7 +13,7 @@ use crate::actors::protocol::node_messages::NodeDescription;
 use crate::agent::Resource;
 use crate::resource::discovery::git_version;
 
-/// A node's machine, from the contact in its registration.
+/// Identifies the machine on which a node runs. Both ids come from the node's registration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Machine {
     /// The machine id, which survives reboots.
@@ -42,10 +42,10 @@ pub(super) fn node_status(
         .iter()
         .map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
     let host_name = json!({ "type": "Hostname", "address": name });
-    // A patch merges addresses by their type, so two addresses of the same type would become one.
+    // A merge patch would combine two addresses of the same type, so the patch must replace the whole list.
     let replace_directive =
         (description.addresses.len() > 1).then(|| json!({ "$patch": "replace" }));
-    let pressures = Resource::ALL.map(|resource| pressure(resource, description));
+    let pressures = Resource::ALL.map(|resource| pressure_condition(resource, description));
     let conditions = [ready_condition(description)].into_iter().chain(pressures);
     let conditions: Value = conditions.chain(clock.condition()).collect();
     json!({
@@ -80,9 +80,9 @@ fn ready_condition(description: &NodeDescription) -> Value {
 }
 
 /// The pressure condition for a resource, with the kubelet's wording.
-fn pressure(resource: Resource, description: &NodeDescription) -> Value {
-    let is_short = description.shortages.contains(&resource);
-    let (reason, message) = match (resource, is_short) {
+fn pressure_condition(resource: Resource, description: &NodeDescription) -> Value {
+    let has_shortage = description.shortages.contains(&resource);
+    let (reason, message) = match (resource, has_shortage) {
         (Resource::Memory, true) => (
             "KubeletHasInsufficientMemory",
             "kubelet has insufficient memory available",
@@ -102,7 +102,7 @@ fn pressure(resource: Resource, description: &NodeDescription) -> Value {
             "kubelet has sufficient PIDs available",
         ),
     };
-    let status = if is_short { "True" } else { "False" };
+    let status = if has_shortage { "True" } else { "False" };
     json!({ "type": resource.condition(), "status": status, "reason": reason, "message": message })
 }
 
@@ -159,7 +159,7 @@ impl UsageMeter {
         let now = Instant::now();
         if let Some((then, before)) = self.last.replace((now, cpu)) {
             let seconds = (now - then).as_secs_f64();
-            // The CPU time of a pod that has ended is missing from the sum. Then there is no rate this time.
+            // The sum drops when a pod ends. If the sum has dropped, the rate is not updated.
             if let (Some(used), true) = (cpu.checked_sub(before), seconds > 0.0) {
                 metrics
                     .cpu
@@ -187,7 +187,7 @@ mod tests {
             cpu_nanos: seconds * 1_000_000_000,
             memory_bytes: 7,
         };
-        let described = |seconds| NodeDescription {
+        let with_cpu_seconds = |seconds| NodeDescription {
             usage: vec![PodUsage {
                 uid: "u".to_owned(),
                 containers: [("c".to_owned(), usage(seconds))].into(),
@@ -198,7 +198,7 @@ mod tests {
             usage_missing: true,
             ..NodeDescription::default()
         };
-        for description in [described(1_000), without_usage, described(1_004)] {
+        for description in [with_cpu_seconds(1_000), without_usage, with_cpu_seconds(1_004)] {
             meter.observe("n", &description, &metrics);
             assert_eq!(metrics.memory.with_label_values(&["n"]).get(), 7);
             tokio::time::advance(Duration::from_secs(2)).await;

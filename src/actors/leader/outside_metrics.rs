@@ -1,7 +1,8 @@
 //! [`MetricsReader`] runs on the leader. It fetches the metrics that HorizontalPodAutoscalers need from extension API
 //! servers (such as prometheus-adapter), and passes them to the controllers. It is idle if no autoscaler needs them.
 //!
-//! A server that hangs or sends invalid data affects only the autoscalers that need it. Their conditions report that.
+//! If a server hangs or sends invalid data, only the autoscalers that need this server are affected. These autoscalers
+//! report the error in their conditions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,13 +35,14 @@ use crate::store::View;
 
 /// How often a metric is read. An autoscaler reconciles at the same interval.
 const READ_INTERVAL: Duration = Duration::from_secs(15);
-/// The time for all requests of one reading together.
+/// The timeout for reading all metrics that are due.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay that batches changes of autoscalers, most of which are only status updates.
+/// The delay between a change of an autoscaler and the next read, so that many changes cause only one read. Most
+/// changes are only status updates.
 const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent requests to each of the two metrics APIs.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
-/// The maximum number of metrics read per namespace, and in total. Each needs its own connection, which costs a
+/// The maximum number of metrics read per namespace, and in total. Each metric needs its own connection, which costs a
 /// millisecond of CPU time.
 const METRICS_PER_NAMESPACE_MAX: usize = 32;
 const METRICS_MAX: usize = 1_024;
@@ -67,7 +69,7 @@ impl MetricServers {
             let mut request = request
                 .body(Full::<Bytes>::default())
                 .map_err(io::Error::other)?;
-            // Use the account of Kubernetes' own autoscaler, because the manifests of such servers grant access to it.
+            // Use the account of Kubernetes' own autoscaler, because metrics servers usually grant that account access.
             let mut user = User::service_account("kube-system", "horizontal-pod-autoscaler");
             user.groups.push(MASTERS.to_owned());
             set_request_headers(request.headers_mut(), &server, &user)?;
@@ -104,7 +106,7 @@ impl MetricServers {
                 .collect()
                 .await
         };
-        // Custom and external metrics come from different servers. One that hangs must not delay the other.
+        // Custom and external metrics come from different servers. If one server hangs, the other is still read.
         let is_external = |query: &MetricQuery| query.subject == Subject::External;
         let (external, custom) = queries.into_iter().partition(is_external);
         let (external, custom) = join(read(external), read(custom)).await;
@@ -135,7 +137,7 @@ struct MetricsRead {
 /// The actor that fetches the metrics.
 pub struct MetricsReader {
     servers: MetricServers,
-    /// The newest state, with the APIServices.
+    /// Returns the newest view of the store, in which the APIServices are looked up.
     view: Box<dyn Fn() -> Option<View>>,
     publisher: watch::Sender<OutsideMetrics>,
     /// Incremented when leadership begins and ends, so that responses from an earlier leadership are recognised.
@@ -171,7 +173,7 @@ impl MetricsReader {
         (reader, receiver)
     }
 
-    /// Reads what is due: all metrics each [`READ_INTERVAL`], and new ones at once.
+    /// Reads the metrics that are due. A new metric is due at once, and all metrics are due every [`READ_INTERVAL`].
     fn read_due_metrics(&mut self, ctx: &mut Context<Self>) {
         let Some(cache) = self.cache.as_ref().filter(|_| !self.is_reading) else {
             return;
@@ -186,7 +188,7 @@ impl MetricsReader {
         let view = (!queries.is_empty()).then(&self.view).flatten();
         let Some(view) = view else {
             self.publish(current);
-            // An autoscaler may be older than its workload.
+            // Check again later, because an autoscaler's workload may not exist yet.
             self.schedule_read(READ_INTERVAL, ctx);
             return;
         };
@@ -234,10 +236,10 @@ impl MetricsReader {
     }
 
     fn publish(&self, current: BTreeMap<MetricQuery, Readings>) {
-        self.publisher.send_if_modified(|known| {
-            let is_new = **known != current;
+        self.publisher.send_if_modified(|published| {
+            let is_new = **published != current;
             if is_new {
-                *known = Arc::new(current);
+                *published = Arc::new(current);
             }
             is_new
         });

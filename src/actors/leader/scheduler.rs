@@ -1,4 +1,5 @@
-//! [`Scheduler`] runs on the leader: it plans a node for each pod that has none, and submits the bindings.
+//! [`Scheduler`] runs on the leader: it chooses a node for each unbound pod, and submits the bindings. The decisions
+//! for one batch of pods are called a *plan*.
 //!
 //! The rules of placement are in `crate::schedule`. On a node that does not lead, the scheduler is idle.
 
@@ -34,17 +35,17 @@ use crate::schedule::{
 };
 use crate::store::Revision;
 
-/// The maximum number of plans with writes in flight. With many pending pods, more would only delay client requests.
+/// The maximum number of plans with writes in flight. More plans would only delay client requests.
 const PLANS_IN_FLIGHT_MAX: usize = 2;
 /// Estimates the cost of checking one node for one pod: it takes as long as parsing this many bytes.
 const BYTES_PER_NODE_CHECK: usize = 32;
 /// Shortest wait of the timer, so that the actor does not spin when the clock stands still.
 const TIMER_DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// How long a new leader waits before it schedules pods that had no node at the start of a recovered epoch. Such a pod
-/// may already run somewhere, because its binding may have been lost. By this time every node has reported its pods or
-/// counts as silent, with 2 s extra to write the last report. It is shorter than the 15 s after which a silent node's
-/// pods are replaced.
+/// After a recovery, a new leader waits this long before it schedules pods that had no node when the epoch began. Such
+/// a pod may already run somewhere, because its binding may have been lost. After the wait, every node has reported
+/// its pods or counts as silent. The extra 2 s are for writing the last report. The wait is shorter than the 15 s after
+/// which a silent node's pods are replaced.
 const RECOVERY_HOLD_MS: u64 = SILENCE_NOT_READY_MS + 2_000;
 
 /// A plan is ready.
@@ -70,8 +71,8 @@ struct Submitted {
 /// One request of a plan.
 struct Attempt {
     pod: ObjectKey,
-    /// Whether it binds the pod, or only writes why the pod has no node.
-    binds: bool,
+    /// True if the request binds the pod. False if the request only records why the pod is unschedulable.
+    is_binding: bool,
     /// The Event to write once the request has succeeded.
     event: Request,
 }
@@ -91,22 +92,22 @@ pub struct Scheduler {
     timer: Option<SpawnHandle>,
 }
 
-/// What exists only while this node leads.
+/// The state that exists only while this node leads.
 struct LeaderState {
     cache: Cache,
     cluster: Cluster,
     pending: PendingPods,
-    /// The claims of the pending pods.
+    /// The PersistentVolumeClaims of the pending pods.
     claims: AwaitedClaims,
     /// Pods whose claims changed while they were being scheduled. If no node was found, they are retried at once.
-    outdated: BTreeSet<ObjectKey>,
+    pods_with_changed_claims: BTreeSet<ObjectKey>,
     /// The revision up to which `cache` reflects the store.
     applied: Revision,
     /// Pods whose bindings were committed at a revision that the cache has not reached yet. If a pod with that name
     /// still has no node at that revision, it is a new pod, and is scheduled.
-    awaiting: BTreeMap<Revision, Vec<ObjectKey>>,
+    bound_by_revision: BTreeMap<Revision, Vec<ObjectKey>>,
     /// UIDs of pods that are not scheduled before [`RECOVERY_HOLD_MS`] have passed.
-    held: BTreeSet<String>,
+    held_pods: BTreeSet<String>,
     /// Whether a plan is being made.
     is_planning: bool,
     effort: Effort,
@@ -114,17 +115,17 @@ struct LeaderState {
 }
 
 impl LeaderState {
-    /// An empty state, with the pods that are held.
-    fn new(held: BTreeSet<String>) -> Self {
+    /// Creates an empty state. `held_pods` are the UIDs of the pods that must not be scheduled yet.
+    fn new(held_pods: BTreeSet<String>) -> Self {
         Self {
             cache: Cache::default(),
             cluster: Cluster::default(),
             pending: PendingPods::default(),
             claims: AwaitedClaims::default(),
-            outdated: BTreeSet::new(),
+            pods_with_changed_claims: BTreeSet::new(),
             applied: 0,
-            awaiting: BTreeMap::new(),
-            held,
+            bound_by_revision: BTreeMap::new(),
+            held_pods,
             is_planning: false,
             effort: Effort::default(),
             in_flight: 0,
@@ -143,7 +144,7 @@ impl LeaderState {
             } else if change.prefix == PersistentVolumeClaim::PREFIX {
                 for pod in self.claims.pods_of(&change.key) {
                     if !self.pending.wake(pod, now) {
-                        self.outdated.insert(pod.clone());
+                        self.pods_with_changed_claims.insert(pod.clone());
                     }
                 }
             }
@@ -153,7 +154,7 @@ impl LeaderState {
 
     /// Adds a pod to the queue or removes it, according to its state in the cache.
     fn update_queue(&mut self, key: &ObjectKey, now: Duration) {
-        let is_held = |uid: &String| self.held.contains(uid);
+        let is_held = |uid: &String| self.held_pods.contains(uid);
         let pod = self.cache.get::<Pod>(key);
         let pod =
             pod.filter(|pod| wants_node(pod) && !pod.metadata.uid.as_ref().is_some_and(is_held));
@@ -165,7 +166,7 @@ impl LeaderState {
         }
     }
 
-    /// The pods that are due.
+    /// Takes the pods that should be scheduled now from the queue.
     fn take_due_pods(&mut self, now: Duration) -> Vec<(ObjectKey, Arc<Pod>)> {
         let mut pods = Vec::new();
         for key in self.pending.take(now) {
@@ -194,13 +195,13 @@ impl Scheduler {
         }
     }
 
-    /// Plans on these threads if there are many nodes.
+    /// Sets the worker threads on which plans are made in a cluster with many nodes.
     #[must_use]
     pub fn with_workers(self, workers: Workers) -> Self {
         Self { workers, ..self }
     }
 
-    /// Begins to plan nodes for the pods that are due, and sets the timer for the rest.
+    /// Starts a plan for the pods that are due, and sets the timer for the pods that are due later.
     fn turn(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let may_plan = |leading: &&mut LeaderState| {
@@ -216,7 +217,7 @@ impl Scheduler {
         self.set_timer(now, ctx);
     }
 
-    /// Plans outside of Raft's thread if there are many nodes, because one pod may take seconds then.
+    /// Makes a plan. With many nodes, one pod may take seconds, so the plan is then made outside of Raft's thread.
     fn plan(&self, pods: Vec<(ObjectKey, Arc<Pod>)>, ctx: &mut Context<Self>) {
         let Some(leading) = &self.leading else {
             return;
@@ -224,7 +225,7 @@ impl Scheduler {
         let cluster = leading.cluster.with_storage(&leading.cache);
         let seed = self.entropy.clone().next_u64();
         let bytes = estimate_checks(&cluster, &pods) * BYTES_PER_NODE_CHECK;
-        let bytes = leading.effort.bytes(bytes, self.clock.now());
+        let bytes = leading.effort.work_size(bytes, self.clock.now());
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
             let job = move || {
@@ -272,7 +273,7 @@ impl Scheduler {
             let request = bind(pod, &binding);
             let attempt = Attempt {
                 pod: binding.pod,
-                binds: true,
+                is_binding: true,
                 event,
             };
             attempts.push((attempt, request));
@@ -302,19 +303,19 @@ impl Scheduler {
                 let event = events::unschedulable(pod, &reason, wall, &mut self.entropy);
                 let attempt = Attempt {
                     pod: key,
-                    binds: false,
+                    is_binding: false,
                     event,
                 };
                 attempts.push((attempt, request));
             }
         }
-        for key in std::mem::take(&mut leading.outdated) {
+        for key in std::mem::take(&mut leading.pods_with_changed_claims) {
             leading.pending.wake(&key, now);
         }
         attempts
     }
 
-    /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan chooses the same pods.
+    /// Evicts pods in favour of pods with a higher priority. If a write is lost, the next plan picks the same victims.
     fn preempt(&mut self, preemptions: &[Preemption]) {
         let Some(leading) = &self.leading else { return };
         let (wall, mut requests, mut preemption_events) =
@@ -359,7 +360,7 @@ impl Scheduler {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-        // While too many plans are in flight, no timer is needed: an answer is followed by another turn.
+        // While too many plans are in flight, no timer is needed, because `turn` runs when their replies arrive.
         let leading = self.leading.as_ref();
         let may_plan = |leading: &&LeaderState| {
             !leading.is_planning && leading.in_flight < PLANS_IN_FLIGHT_MAX
@@ -373,8 +374,8 @@ impl Scheduler {
     }
 }
 
-/// Plans these pods. If the planner panics, each pod is planned alone, so that one bad pod neither crashes one leader
-/// after another nor blocks the other pods.
+/// Plans these pods. If the planner panics, each pod is planned alone. In this way, one bad pod cannot crash every
+/// leader in turn, and cannot block the other pods.
 fn plan_catching_panics(
     mut cluster: Cluster,
     pods: &[(ObjectKey, Arc<Pod>)],
@@ -427,7 +428,7 @@ impl Handler<CacheBegan> for Scheduler {
         if self
             .leading
             .as_ref()
-            .is_some_and(|leading| !leading.held.is_empty())
+            .is_some_and(|leading| !leading.held_pods.is_empty())
         {
             let leadership = self.leadership;
             ctx.run_later(
@@ -466,8 +467,8 @@ impl Handler<CacheChanged> for Scheduler {
             Retry::WithPodRules => leading.pending.on_new_neighbour(now),
             Retry::All => leading.pending.on_capacity_freed(),
         }
-        let later = leading.awaiting.split_off(&(leading.applied + 1));
-        let reached = std::mem::replace(&mut leading.awaiting, later);
+        let later = leading.bound_by_revision.split_off(&(leading.applied + 1));
+        let reached = std::mem::replace(&mut leading.bound_by_revision, later);
         for key in reached.into_values().flatten() {
             self.finish_binding(&key, now);
         }
@@ -484,12 +485,12 @@ impl Handler<Planned> for Scheduler {
             return;
         };
         leading.is_planning = false;
-        leading.effort.note(message.took, now);
+        leading.effort.record_step(message.took, now);
         let selections = message.plan.selections.iter();
         let selections = selections.map(|(claim, node)| select_node(claim, node));
         let selections: Vec<Request> = selections.collect();
         if !selections.is_empty() {
-            // If this is lost, the pods are placed again after a minute.
+            // If these writes are lost, the pods are scheduled again after a minute.
             self.submit.do_send(Submit(selections));
         }
         self.preempt(&message.plan.preemptions);
@@ -511,17 +512,17 @@ impl Handler<Submitted> for Scheduler {
         let now = self.clock.now();
         let mut replies = message.replies.into_iter();
         let mut events = Vec::new();
-        for Attempt { pod, binds, event } in message.attempts {
+        for Attempt { pod, is_binding, event } in message.attempts {
             let reply = replies.next();
             if let Some(Err(status)) = &reply {
-                tracing::debug!(%pod, binds, %status, "a scheduler's write failed");
+                tracing::debug!(%pod, is_binding, %status, "a scheduler's write failed");
             }
             let revision = reply.and_then(Result::ok).map(|reply| reply.revision);
             if revision.is_some() {
                 events.push(event);
             }
-            if binds {
-                self.on_bound(pod, revision, now);
+            if is_binding {
+                self.on_binding_result(pod, revision, now);
             }
         }
         let events = self.filter.retain_allowed(events, now);
@@ -538,7 +539,7 @@ impl Scheduler {
         let Some(leading) = &mut self.leading else {
             return;
         };
-        let held = std::mem::take(&mut leading.held);
+        let held_pods = std::mem::take(&mut leading.held_pods);
         let pods = leading.cache.pod_summaries_after(None);
         let pods = pods.filter(|(_, pod)| pod.node_name().is_none());
         let pods = pods.filter_map(|(key, _)| Some((key, leading.cache.get::<Pod>(key)?)));
@@ -546,7 +547,7 @@ impl Scheduler {
             pod.metadata
                 .uid
                 .as_ref()
-                .is_some_and(|uid| held.contains(uid))
+                .is_some_and(|uid| held_pods.contains(uid))
         };
         let pods = pods.filter(|(_, pod)| is_held(pod));
         let keys: Vec<_> = pods.map(|(key, _)| key.clone()).collect();
@@ -557,14 +558,14 @@ impl Scheduler {
         self.turn(ctx);
     }
 
-    /// A binding was committed at this revision, or failed.
-    fn on_bound(&mut self, pod: ObjectKey, revision: Option<Revision>, now: Duration) {
+    /// Handles the result of a binding. `revision` is the revision of the commit, or `None` if the binding failed.
+    fn on_binding_result(&mut self, pod: ObjectKey, revision: Option<Revision>, now: Duration) {
         let Some(leading) = &mut self.leading else {
             return;
         };
         match revision {
             Some(revision) if revision > leading.applied => {
-                leading.awaiting.entry(revision).or_default().push(pod);
+                leading.bound_by_revision.entry(revision).or_default().push(pod);
             }
             _ => self.finish_binding(&pod, now),
         }

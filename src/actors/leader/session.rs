@@ -1,5 +1,5 @@
-//! [`NodeSession`] is the leader's session with one node: it dials the node, sends its pods, polls it, and writes what
-//! it reports to the store.
+//! [`NodeSession`] is the leader's session with one node. The session dials the node, sends the node its pods, polls
+//! the node for its description (capacity, health and usage), and writes the node's reports to the store.
 //!
 //! The leader connects to the node, never the reverse (as in Borg). A node that sends nothing for
 //! [`SILENCE_NOT_READY_MS`] is marked as not ready. The node lifecycle controller decides what happens to its pods.
@@ -64,11 +64,11 @@ const CHECK_INTERVAL_MS: u64 = 500;
 const RETRY_DELAY_MS: u64 = 500;
 /// Longest pause between two attempts to dial, because a node that comes back must receive its pods soon.
 const DIAL_DELAY_MS_MAX: u64 = 1_000;
-/// Longest pause if another node answers at a worker's address. Each attempt costs a TLS handshake, and a token can
-/// invent hundreds of such Nodes. A worker that gets its address back is a new process, and so has a new session.
-const OTHER_NODE_REST_MS_MAX: u64 = 60_000;
+/// The longest dial delay if the wrong node answers at a worker's address. A join token can register hundreds of fake
+/// Nodes, and each dial costs a TLS handshake. A real worker is not delayed: when it restarts, it gets a new session.
+const WRONG_NODE_DELAY_MS_MAX: u64 = 60_000;
 
-/// The maximum number of pods that a node may report from an earlier epoch. Far more than any node runs.
+/// The maximum number of *held* pods, which a node still runs from an earlier epoch. Real nodes have far fewer.
 const HELD_PODS_MAX: usize = 10_000;
 
 /// The maximum number of messages queued for the node. An assignment with all its frames is one message. If the queue
@@ -80,30 +80,30 @@ const MESSAGES_MAX: usize = 1_024;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Assign {
-    /// True if this is the full set.
+    /// True if `upsert` contains all pods of the node, not only the changed pods.
     pub(super) full: bool,
-    /// New or changed ConfigMaps and Secrets that its pods read.
+    /// New or changed ConfigMaps and Secrets that the node's pods read.
     pub(super) maps: Vec<WireMap>,
     /// New or changed pods.
     pub(super) upsert: Vec<WireAssignment>,
-    /// UIDs of pods no longer wanted.
+    /// UIDs of pods that the node must no longer run.
     pub(super) remove: Vec<String>,
-    /// The node is polled at once, because pods in this assignment wait for a lease.
+    /// Whether to poll the node at once, because pods in this assignment wait for a lease.
     pub(super) poll: bool,
 }
 
-/// Grants the node a lease, after its description was received and a quorum confirmed that this node still leads.
+/// Grants the node a lease. Sent after the node's description has arrived and a quorum has confirmed the leader.
 /// Ignored if the session is not open.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Acknowledge {
-    /// The description's number.
+    /// The sequence number of the description that is acknowledged.
     pub(super) number: u64,
     /// True if no other node can still be running the unique pods assigned to this node.
     pub(super) start: bool,
 }
 
-/// Stop, because this node no longer leads, or because the node is registered by another process.
+/// Stops the session, because the leader has lost its leadership, or another process has registered as the node.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct CloseSession;
@@ -114,7 +114,7 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) id: PeerId,
     pub(super) address: String,
-    /// The token with which it joined, if it is a worker.
+    /// The join token of the node, if the node is a worker.
     pub(super) token: Option<String>,
     /// The address range of the node's pods, according to the store.
     pub(super) pod_range: Option<String>,
@@ -131,7 +131,7 @@ pub(super) struct Target {
     pub(super) notice: Option<Timestamp>,
 }
 
-/// What a session needs from other actors and from the environment.
+/// The other actors and the parts of the environment that a session uses.
 pub(super) struct SessionActors {
     pub(super) network: Rc<dyn Network>,
     pub(super) clock: Rc<dyn Clock>,
@@ -151,7 +151,7 @@ pub(super) struct NodeSession {
     outbox: Option<mpsc::Sender<Vec<ToNode>>>,
     opened_at: Instant,
     backoff: Backoff,
-    /// The full set was sent on the open connection, so changes may follow.
+    /// Whether all the node's pods were sent on the open connection. Partial updates are sent only after that.
     has_full_set: bool,
     last_heard: Instant,
     ready: Readiness,
@@ -259,11 +259,11 @@ impl NodeSession {
             }
             Err(error) => {
                 tracing::debug!(node = self.target.name, %error, "cannot reach a node");
-                // Members are always called soon: that keeps restarted seeds from forming a second cluster.
-                let is_misplaced = error == DialError::OtherNode && self.target.token.is_some();
-                let rest_ms = u64::from(is_misplaced) * OTHER_NODE_REST_MS_MAX;
+                // Members are always dialled again soon, so that restarted seeds do not form a second cluster.
+                let is_wrong_node = error == DialError::OtherNode && self.target.token.is_some();
+                let delay_ms = u64::from(is_wrong_node) * WRONG_NODE_DELAY_MS_MAX;
                 let silence = self.last_heard.elapsed();
-                self.reconnect_later(silence.min(Duration::from_millis(rest_ms)), ctx);
+                self.reconnect_later(silence.min(Duration::from_millis(delay_ms)), ctx);
             }
         }
     }
@@ -292,7 +292,7 @@ impl NodeSession {
         }
     }
 
-    /// Marks the node as not ready if it has been silent for too long. Before that, tries another connection.
+    /// Reconnects if polls are not answered. Marks the node as not ready if the node stays silent for even longer.
     fn check_silence(&mut self, ctx: &mut Context<Self>) {
         let timeout = Duration::from_millis(POLL_TIMEOUT_MS);
         if self.outbox.is_some() && self.last_heard.max(self.opened_at).elapsed() >= timeout {
@@ -371,7 +371,7 @@ impl NodeSession {
     }
 }
 
-/// The write for a report.
+/// Builds the request that writes a pod's report to the store.
 fn report_request(report: &PodReport) -> Result<Request, serde_json::Error> {
     let key = ObjectKey::new(report.namespace.as_str(), report.name.as_str());
     if report.gone {
@@ -384,8 +384,8 @@ fn report_request(report: &PodReport) -> Result<Request, serde_json::Error> {
 /// The reason of a 413 rejection. A retry fails in the same way until the object changes.
 const TOO_LARGE: &str = "RequestEntityTooLarge";
 
-/// Whether a rejected write should be retried. It should not if the object was deleted or replaced, or if the write is
-/// invalid or too large.
+/// Whether a rejected write should be retried. A retry is useless if the object was deleted or replaced, or if the
+/// write is invalid or too large.
 fn is_retryable(status: &Status) -> bool {
     !matches!(
         status.reason.as_str(),
@@ -393,7 +393,7 @@ fn is_retryable(status: &Status) -> bool {
     )
 }
 
-/// Whether a refusal means that the write itself was wrong. A pod that is gone, or a lost race, is normal.
+/// Whether a write was rejected because it was invalid. Other rejections, such as `NotFound`, are normal.
 fn is_invalid_write(status: &Status) -> bool {
     matches!(
         status.reason.as_str(),

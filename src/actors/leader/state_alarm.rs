@@ -1,7 +1,7 @@
 //! [`StateAlarm`] logs and writes Events when the cluster's state reaches its size quota, and when it has space again.
 //!
-//! It is like etcd's alarm `NOSPACE`, but clears itself. It rejects no writes: `raft/state_quota.rs` checks each write,
-//! so a small write may still succeed while the alarm is on.
+//! The alarm is like etcd's `NOSPACE` alarm, but clears itself. The alarm does not reject writes. Instead,
+//! `raft/state_quota.rs` checks each write, so a small write may still succeed while the alarm is on.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,22 +19,22 @@ use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 
-/// How often the leader checks.
+/// How often the leader checks the size of the state.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The alarm begins at [`STATE_FULL_PERCENT`] of the quota, or with the first write that is refused. It ends when the
 /// state takes less than this percentage of the quota, and no write was refused for [`CLEAR_DELAY`].
 const CLEAR_PERCENT: u64 = 90;
-/// See [`CLEAR_PERCENT`]. This also limits the alarm's Events, to two in this time.
+/// See [`CLEAR_PERCENT`]. Because of this delay, the alarm writes at most two Events in 30 s.
 const CLEAR_DELAY: Duration = Duration::from_secs(30);
 
-/// The actor. Invariant: `timer` is set exactly while this node leads.
+/// The actor that raises and clears the alarm. Invariant: `timer` is set if and only if this node leads.
 pub struct StateAlarm {
     submit: Recipient<Submit>,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
     quota_metrics: QuotaMetrics,
     timer: Option<SpawnHandle>,
-    /// The refused writes, as of the last check.
+    /// The numbers of refused writes at the last check.
     refused: RefusedWrites,
     /// While the alarm is on: the last time at which the state was too full, on the node's clock.
     last_full_at: Option<Duration>,
@@ -128,14 +128,14 @@ impl Handler<BecameLeader> for StateAlarm {
         self.refused = self.quota_metrics.refused();
         self.last_full_at = None;
         let timer = self.timer.replace(every(ctx, CHECK_INTERVAL, Self::check));
-        assert!(timer.is_none(), "a node begins to lead once");
+        assert!(timer.is_none(), "`BecameLeader` arrived twice in a row");
     }
 }
 
 impl Handler<Applied> for StateAlarm {
     type Result = ();
 
-    /// The metrics are read every second instead.
+    /// Does nothing, because the alarm reads the metrics every second and needs no notice of changes.
     fn handle(&mut self, _: Applied, _: &mut Self::Context) {}
 }
 
@@ -180,7 +180,7 @@ mod tests {
                 let name = event["metadata"]["name"].as_str().unwrap();
                 assert!(
                     name.starts_with("kube-system."),
-                    "the quota recognises the alarm's Events by this prefix"
+                    "the Event's name should have the prefix by which the quota recognises it"
                 );
                 assert_eq!(event["metadata"]["namespace"], "default");
                 let reason = event.get("reason").and_then(Value::as_str);
@@ -211,20 +211,20 @@ mod tests {
         quota_metrics.used.set(94 << 20);
         alarm.send(BecameLeader { term, view }).await.unwrap();
         advance_seconds(5).await;
-        assert!(reasons.try_recv().is_err(), "no alarm below 95 %");
+        assert!(reasons.try_recv().is_err(), "the alarm should be off below 95 %");
         quota_metrics.no_space.inc();
         advance_seconds(5).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateFull");
         quota_metrics.used.set(91 << 20);
         advance_seconds(60).await;
-        assert!(reasons.try_recv().is_err(), "the alarm stays on above 90 %");
+        assert!(reasons.try_recv().is_err(), "the alarm should stay on above 90 %");
         quota_metrics.used.set(89 << 20);
         advance_seconds(20).await;
         quota_metrics.no_space.inc();
         advance_seconds(20).await;
         assert!(
             reasons.try_recv().is_err(),
-            "a refused write keeps the alarm on"
+            "a refused write should keep the alarm on"
         );
         advance_seconds(20).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateHasRoom");
@@ -233,7 +233,7 @@ mod tests {
         advance_seconds(5).await;
         assert!(
             reasons.try_recv().is_err(),
-            "only the leader raises the alarm"
+            "only the leader should raise the alarm"
         );
     }
 }

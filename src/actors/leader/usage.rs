@@ -20,7 +20,7 @@ struct Sample {
     pods: BTreeMap<String, BTreeMap<String, u64>>,
 }
 
-/// Measures one node.
+/// Measures the usage of one node and its pods.
 #[derive(Default)]
 pub(super) struct PodMeter {
     /// The samples, oldest first. The first is about [`WINDOW`] old.
@@ -28,8 +28,8 @@ pub(super) struct PodMeter {
 }
 
 impl PodMeter {
-    /// Computes the usage of the node and its pods from its newest description. Anything that started too recently to
-    /// have a rate is left out.
+    /// Computes the usage of the node and its pods from the node's newest description. A container is left out if it
+    /// is too new to have an earlier sample.
     pub(super) fn measure(
         &mut self,
         description: &NodeDescription,
@@ -77,7 +77,8 @@ impl PodMeter {
         Some(usage)
     }
 
-    /// CPU time per second since the oldest sample with a value. A restarted container counts from zero again.
+    /// Returns the CPU time used per second, since the oldest sample that has a value. Samples with a value above
+    /// `nanos` are skipped, because the counter of a restarted container begins at zero.
     fn cpu_rate(
         &self,
         now: Instant,
@@ -140,11 +141,11 @@ mod tests {
     }
 
     #[actix::test]
-    async fn cpu_time_becomes_a_rate_over_the_last_seconds() {
+    async fn cumulative_cpu_time_is_converted_to_a_recent_rate() {
         tokio::time::pause();
         let mut meter = PodMeter::default();
         let first = meter.measure(&description(0, "c"), 0).unwrap();
-        assert!(first.pods.is_empty(), "one measurement gives no rate");
+        assert!(first.pods.is_empty(), "one measurement should give no rate");
         let mut used = 0;
         for _ in 0..30 {
             tokio::time::advance(Duration::from_secs(2)).await;
@@ -158,7 +159,7 @@ mod tests {
                 (usage.pods["u"]["c"], usage.machine),
                 (expected, Some(expected))
             );
-            // Samples are 6 s apart here. The oldest is kept until the second one is old enough.
+            // Samples are 6 s apart here. The oldest sample is kept until the second oldest is older than `WINDOW`.
             assert!(usage.window_ms <= 27_000, "{}", usage.window_ms);
         }
         // The container is idle from now on, and the rate soon shows that.
@@ -172,7 +173,7 @@ mod tests {
         let restarted = meter.measure(&description(10, "c"), 0).unwrap();
         assert!(
             restarted.pods.is_empty(),
-            "a restarted container has no rate yet"
+            "a restarted container should have no rate yet"
         );
         let unmeasured = NodeDescription {
             usage_missing: true,

@@ -1,23 +1,23 @@
 //! Decides which process may use a node's name. Only one process has the name at a time. Processes are distinguished by
 //! their incarnation ids. This module does no I/O.
 //!
-//! If a later process on the same machine gets a node's name, the earlier process counts as proven dead. Its vote is
-//! reassigned at once, and a recovery from a lost majority may rely on its death. So the rules must ensure, as far as
-//! the leader can check, that the earlier process (the *holder*) is really dead:
+//! The process that currently has the name is the *holder*. If a later process on the same machine gets the name, the
+//! cluster treats the holder as proven dead. The holder's vote is reassigned at once, and a recovery from a lost
+//! majority may assume that the holder is dead. So these rules ensure, as far as the leader can check, that it is:
 //!
-//! - A process that listens at the holder's address has outlived the holder, because two processes cannot share an
-//!   address. So a restart in place does not have to wait. The address and machine that a worker reports are not
-//!   trusted, because an attacker may want another worker's pods. So a worker must respond at that address itself.
+//! - If a new process listens at the holder's address, the holder is dead, because two processes cannot share an
+//!   address. So a restart at the same address does not have to wait. A worker must prove its address by responding
+//!   there, because an attacker could report a false address and machine to get another worker's pods.
 //! - A new process on the holder's machine, at another address, is rejected while the holder responds or was in contact
-//!   recently, because the holder may only be slow. The holder may be the leader and has running pods, while the new
-//!   process has nothing yet and was given the name by mistake. Kubernetes lets two kubelets with one name overwrite
-//!   each other's Node. Consul rejects the second one, as Kagero does.
+//!   recently. The holder may only be slow, and may be the leader and have running pods. The new process has nothing to
+//!   lose, and may have been given the name by mistake. Consul rejects the second process too. (Kubernetes lets two
+//!   kubelets with the same name overwrite each other's Node.)
 //! - A new process on another machine is rejected until the holder has been silent for long enough.
-//! - A process that comes back (it was suspended or partitioned) after another one took its name is superseded and must
-//!   exit, because the cluster has already acted on its death. Its next incarnation joins like any new process.
+//! - A suspended or partitioned process may come back after another process has taken its name. The returning process
+//!   is *superseded* and must exit, because the cluster has treated it as dead. After a restart, it joins as usual.
 //!
-//! A long silence counts as death, because there is no better evidence. The last rule handles the cases where this was
-//! wrong.
+//! A long silence counts as death, because there is no better evidence. The last rule handles a silent process that was
+//! in fact alive.
 
 use actix::Message;
 
@@ -34,23 +34,23 @@ pub struct Admit {
     pub id: PeerId,
     /// Its name and addresses.
     pub contact: Contact,
-    /// True if the incarnation was admitted before. Its Node object is recreated if it was deleted, but it never takes
-    /// the name from a later process.
+    /// True if the incarnation was admitted before. If its Node object was deleted, the object is recreated. Such an
+    /// incarnation never takes the name back from a later process.
     pub again: bool,
 }
 
-/// The process that holds the name that another process asks for.
+/// The process that currently has the requested name.
 pub(super) struct Holder {
     pub(super) id: PeerId,
     pub(super) contact: Contact,
-    /// Whether the leader has had contact with it recently.
+    /// Whether the leader has had contact with the holder recently.
     pub(super) recent_contact: bool,
-    /// Whether it is the leader itself, which makes this decision.
+    /// Whether the holder is the leader, which is the process that makes this decision.
     pub(super) leads: bool,
 }
 
 impl Holder {
-    /// Whether the decision needs to know which process answers at the holder's address.
+    /// Whether the leader must *probe* the holder's address: connect to it, to see which process answers.
     pub(super) fn needs_probe(&self, request: &Admit) -> bool {
         let is_worker = request.contact.token.is_some();
         // A worker that is not ready has no recent contact, but it may still be running.
@@ -60,8 +60,9 @@ impl Holder {
         self.is_on_machine_of(request) && (request.again || !self.is_at_address_of(request))
     }
 
-    /// The process at the holder's address, given who answered the probe. Members' certificates name no node, so a
-    /// relay can lead the probe to a process with another address. That answer does not show that the holder is gone.
+    /// Returns the process at the holder's address, given the `id` and `contact` of the process that answered the
+    /// probe. Members' certificates contain no node name, so a relay can redirect the probe to a process with another
+    /// address. Such an answer does not prove that the holder is gone, so the result is `None`.
     pub(super) fn occupant(&self, id: PeerId, contact: &Contact) -> Option<PeerId> {
         (id == self.id || contact.address == self.contact.address).then_some(id)
     }
@@ -115,7 +116,7 @@ impl Holder {
         self.contact.address == request.contact.address
     }
 
-    /// The error if the requesting process has the holder's address, but neither of the two responded there.
+    /// The error if the requesting process has the holder's address, but no process responded at that address.
     fn undecided_error(&self, request: &Admit) -> Status {
         let reason = format!(
             "no process answers at {}, the address of node {:?}: cannot decide which process has the name",
@@ -142,7 +143,7 @@ mod tests {
     const HOLDER: PeerId = PeerId(1);
     const NEWCOMER: PeerId = PeerId(2);
 
-    #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
+    #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
     #[derive(Clone, Copy)]
     struct Case {
         same_machine: bool,
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_from_another_address_says_nothing_about_the_holder() {
+    fn a_probe_answer_from_a_process_with_another_address_is_ignored() {
         let holder = Holder {
             id: HOLDER,
             contact: contact(1),
@@ -307,7 +308,7 @@ mod tests {
                 with_occupant(worker, PeerId(3)),
                 (403, true),
             ),
-            ("nobody answers there", worker, (503, true)),
+            ("no process responds at the shared address", worker, (503, true)),
             (
                 "the new worker has another address",
                 with_occupant(other_address, HOLDER),
@@ -331,7 +332,7 @@ mod tests {
         };
         let cases = [
             (
-                "the holder lives",
+                "the holder is alive",
                 with_occupant(RETURNING, HOLDER),
                 (410, true),
             ),

@@ -1,5 +1,5 @@
-//! Gets a certificate for a node without the cluster's secret. The node sends its join token to a member, over a
-//! connection on which only the member is authenticated.
+//! Gets a certificate for a worker, which is a node that does not have the cluster's secret. The worker sends its join
+//! token to a member, over a connection on which only the member is authenticated.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,10 +25,10 @@ const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The delay before a failed renewal is retried. The old certificate is still valid for many hours.
 const RENEW_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// What a worker needs to renew its certificate.
+/// The state that a worker needs to get and renew its certificate.
 pub struct Worker {
     token: JoinToken,
-    wish: JoinRequest,
+    join_request: JoinRequest,
     seeds: Vec<String>,
     network: Rc<Secured>,
     entropy: Entropy,
@@ -47,11 +47,11 @@ pub enum JoinError {
 }
 
 impl Worker {
-    /// Asks the seeds until one issues a certificate for the token, and enables TLS on all of the node's connections.
+    /// Asks the seeds until a seed issues a certificate for the token. Then enables TLS on all the node's connections.
     pub async fn join(
         env: &mut Env,
         token: JoinToken,
-        wish: JoinRequest,
+        join_request: JoinRequest,
         seeds: Vec<String>,
     ) -> Result<Self, JoinError> {
         let pass = WorkerPass {
@@ -62,7 +62,7 @@ impl Worker {
         let network = Secured::for_worker(env.network.clone(), &pass, clock, entropy.clone());
         let mut worker = Self {
             token,
-            wish,
+            join_request,
             seeds,
             network: Rc::new(network.map_err(JoinError::Token)?),
             entropy,
@@ -89,14 +89,14 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Asks these members until one issues a certificate, and installs it.
+    /// Asks these members in turn until a member issues a certificate. Then installs the certificate.
     async fn renew(&mut self, members: &[String]) -> Result<(), CertificateError> {
         let key = WorkerKey::new(self.entropy.bytes());
         let mut last_error = CertificateError::Temporary("no member is known".to_owned());
         for address in members {
             let request = CertificateRequest {
                 token: self.token.text.clone(),
-                wish: self.wish.clone(),
+                wish: self.join_request.clone(),
                 public_key: key.public.clone().into(),
             };
             match get_certificate(&*self.network, address, request).await {
@@ -131,7 +131,7 @@ impl Worker {
         tokio::task::spawn_local(async move {
             loop {
                 sleep(self.renew_after).await;
-                // The seeds may all have been replaced since. No answer means that the node is stopping.
+                // Ask the current replicas first, because the seeds may be gone. No answer means that the node stops.
                 let mut members = replicas.send(FindReplicas).await.unwrap_or_default();
                 members.extend(self.seeds.iter().cloned());
                 if let Err(reason) = self.renew(&members).await {
@@ -181,10 +181,10 @@ pub async fn get_certificate(
                 ..
             })) => Err(temporary(status.message)),
             Some(Err(error)) => Err(temporary(error.to_string())),
-            Some(Ok(_)) | None => Err(temporary("it gave no answer".to_owned())),
+            Some(Ok(_)) | None => Err(temporary("the member gave no answer".to_owned())),
         }
     };
-    let timed_out = |_| Err(temporary("it did not answer in time".to_owned()));
+    let timed_out = |_| Err(temporary("the member did not answer in time".to_owned()));
     timeout(ANSWER_TIMEOUT, request_task)
         .await
         .unwrap_or_else(timed_out)

@@ -2,7 +2,7 @@
 //! the process started.
 //!
 //! Members that respond are not looked up, because they are alive whatever the cloud reports. If the cloud does not
-//! respond in time, nothing is concluded.
+//! respond in time, no member is declared dead.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -17,14 +17,15 @@ use crate::actors::protocol::wire::Contact;
 use crate::env::cloud::Cloud;
 use crate::raft::{PeerId, Status};
 
-/// Timeout for the cloud's answer. Its API takes tenths of a second, and callers wait for it.
+/// The timeout for the cloud's answer. The cloud usually needs less than a second, and callers are blocked meanwhile.
 const QUERY_TIMEOUT_MS: u64 = 2_000;
-/// The silence after which the leader asks the cloud: two election timeouts, so that one lost packet causes no request.
+/// The leader asks the cloud about a member that has been silent for this long. The value is two election timeouts, so
+/// that one lost packet does not cause a request.
 const SILENCE_MS_MIN: u64 = 1_000;
-/// Minimum time between two queries. Clouds throttle clients that ask some thousand times an hour.
+/// The minimum time between two queries. Clouds throttle clients that send a few thousand requests an hour.
 const QUERY_INTERVAL_MS: u64 = 2_000;
 
-/// Asks about all these members at once; returns those whose instance is gone.
+/// Asks the cloud about all these members concurrently. Returns the members whose instance (virtual machine) is gone.
 pub(crate) async fn gone_members<Id: Ord + Display>(
     cloud: &dyn Cloud,
     silent: impl IntoIterator<Item = (Id, Listed)>,

@@ -1,6 +1,7 @@
-//! The requests that seeds send each other before a cluster exists, and the first configuration of a new cluster.
+//! The requests that seeds (the nodes in `--seeds`) send each other before a cluster exists, and the first
+//! configuration of a new cluster.
 //!
-//! The joiner makes the decisions.
+//! `joiner.rs` decides when to send the requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,9 +16,9 @@ use crate::raft::{ClusterId, Configuration, PeerId};
 /// A seed that has not answered within this time counts as silent in this round.
 const REQUEST_TIMEOUT_MS: u64 = 1_000;
 
-/// How long empty seeds wait before they bootstrap a cluster. They may all have restarted, while their cluster is still
-/// alive on other nodes. Its leader connects to a returning node within 2 s (1 s for dialling and a 1 s pause, see
-/// `leader/session.rs`), and an election takes another second.
+/// How long seeds without a cluster wait before they bootstrap a new cluster. All seeds may have restarted while their
+/// old cluster is still alive on other nodes. The old cluster's leader connects to a restarted node within 2 s (1 s for
+/// dialling and a 1 s pause, see `leader/session.rs`). An election may take another second.
 const BOOTSTRAP_DELAY_MS: u64 = 3_000;
 
 /// How long a node has been ready to bootstrap a cluster.
@@ -57,19 +58,19 @@ pub(super) async fn ask_identity(rpc_client: &Addr<RpcClient>, address: &str) ->
     }
 }
 
-/// The seeds' answers to a new cluster.
+/// The seeds' replies to the request to form a new cluster.
 #[derive(Debug, Default)]
 pub(super) struct FormReplies {
     /// Seeds that belong to the new cluster.
     pub(super) accepted: Vec<PeerId>,
-    /// Whether a seed knows of a living cluster.
+    /// Whether a seed refused because it knows of a running cluster.
     pub(super) vetoed: bool,
 }
 
 /// Status code with which a seed refuses a new cluster because one exists already.
 pub(crate) const VETO_CODE: u16 = 409;
 
-/// Asks these nodes to belong to a new cluster.
+/// Asks these nodes to become members of a new cluster.
 pub(super) async fn ask_to_form(
     rpc_client: Addr<RpcClient>,
     others: BTreeMap<PeerId, String>,
@@ -98,7 +99,8 @@ pub(super) async fn ask_to_form(
     replies
 }
 
-/// A configuration with all seeds. Sorted by name, the first that may vote are voters; the rest are learners.
+/// Builds a configuration with all seeds. In order of name, the first `voters_wanted` seeds that may vote become
+/// voters. The other seeds become learners.
 pub(super) fn first_configuration(
     seeds: BTreeMap<PeerId, Contact>,
     voters_wanted: usize,
@@ -137,8 +139,8 @@ pub(super) fn seed_conflict(identities: &BTreeMap<String, Identity>) -> Option<S
 }
 
 /// Returns an error text if one process responds at two seed addresses. A certificate contains no address, so an
-/// attacker on the network could redirect a node's requests back to the node itself. The node would then find all seeds
-/// empty, and replace the running cluster with a snapshot.
+/// attacker on the network could redirect a node's requests back to the node itself. The node would then conclude that
+/// no seed has a cluster, and would replace the running cluster with a snapshot from the archive.
 fn duplicate_process(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut seen: BTreeMap<PeerId, &str> = BTreeMap::new();
     identities.iter().find_map(|(address, identity)| {
@@ -151,8 +153,8 @@ fn duplicate_process(identities: &BTreeMap<String, Identity>) -> Option<String> 
     })
 }
 
-/// Returns an error text if two seeds have the same name. Only one of them could be a node, and the cluster would treat
-/// one as a restart of the other.
+/// Returns an error text if two seeds have the same name. Only one process can have a node name, so the cluster would
+/// treat one seed as a restart of the other seed.
 fn duplicate_name(identities: &BTreeMap<String, Identity>) -> Option<String> {
     let mut by_name: BTreeMap<&str, &Identity> = BTreeMap::new();
     identities.values().find_map(|identity| {

@@ -1,9 +1,9 @@
-//! [`Joiner`] finds the cluster for this process: it asks the seeds, then joins their cluster or helps to bootstrap one.
+//! [`Joiner`] asks the seeds (the nodes in `--seeds`) for their cluster, and joins it or helps to bootstrap a new one.
 //!
-//! A new cluster is bootstrapped only with `--init`, or if all seeds respond, none is in a cluster, and no leader
-//! connects for a while. The seed with the lowest address bootstraps it. If two seeds have the same name, no cluster is
-//! bootstrapped and each seed logs an error, because only the operator knows which name is wrong. Later the joiner
-//! keeps this incarnation registered: a node that has no leader for a while asks for admission again.
+//! A new cluster is bootstrapped only with `--init`, or if all seeds respond, no seed is in a cluster, and no leader
+//! connects for a while. The seed with the lowest address does the bootstrap. If two seeds have the same name, each
+//! seed only logs an error, because only the operator knows which name is wrong. After joining, the joiner keeps this
+//! *incarnation* (this process of the node) registered: after a while without a leader, it asks for admission again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,8 +37,8 @@ mod tests;
 
 /// `--init` waits this long for seeds that do not answer, because one of them may know a cluster.
 const INIT_TIMEOUT_MS: u64 = 5_000;
-/// `--init` waits this long for other seeds that are bootstrapping a cluster. They make or abandon their claim in less
-/// time (`archive.rs`). The limit is needed because a seed that waits for a dead seed may wait forever.
+/// `--init` waits this long for other seeds that are bootstrapping a cluster. Those seeds need less time to claim an
+/// epoch or to give up (`archive.rs`). The limit is needed because one of them may wait forever for a dead seed.
 const INIT_YIELD_MS: u64 = 60_000;
 /// Pause between two rounds of asking the seeds.
 const ROUND_INTERVAL_MS: u64 = 250;
@@ -49,12 +49,13 @@ const LEADER_CONTACT_TTL_MS: u64 = 30_000;
 /// A node that had no session with a leader for this long asks for admission again.
 const REJOIN_DELAY_MS: u64 = 5_000;
 
-/// Join this epoch if it is later than this node's. Sent when the epoch's leader connects, or the epoch starts here.
+/// Joins this epoch if it is later than the node's current epoch. Sent when the epoch's leader connects to this node,
+/// or when this node starts the epoch.
 #[derive(Message, Clone, Copy)]
 #[rtype(result = "()")]
 pub struct Adopt(pub ClusterId);
 
-/// Join this new cluster. Sent by the seed that bootstraps it.
+/// Asks this node to join a new cluster. Sent by the seed that bootstraps the cluster.
 #[derive(Message)]
 #[rtype(result = "Result<(), FormRefused>")]
 pub struct Form {
@@ -83,11 +84,11 @@ pub struct GetJoinState;
 /// A consistent snapshot of this node's cluster membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinState {
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: Option<ClusterId>,
-    /// It has no cluster, and a leader recently tried to reach an earlier incarnation of it.
+    /// The node has no cluster, and a leader recently tried to reach an earlier process of the node.
     pub called: bool,
-    /// It has no cluster, and is about to bootstrap one.
+    /// The node has no cluster, and is about to bootstrap a cluster.
     pub bootstraps: bool,
 }
 
@@ -129,9 +130,9 @@ pub struct Joiner {
     bootstrap_delay: BootstrapDelay,
     /// The leader that tried to reach an earlier incarnation of this node, and the time of its last attempt.
     leader_contact: Option<(String, Instant)>,
-    /// Attempts to join so far. Each asks another seed.
+    /// The number of attempts to join so far. Each attempt asks a different seed.
     attempts: usize,
-    /// Why this process must end, if it must.
+    /// The reason why this process must exit. `None` while the process may keep running.
     exit_reason: watch::Sender<Option<String>>,
     /// The last logged reason why this node is in no cluster.
     last_reason: String,
@@ -150,9 +151,9 @@ enum Action {
     BootstrapAlone,
     /// Bootstrap a cluster of all seeds, or continue the attempt.
     Bootstrap,
-    /// Start another attempt to bootstrap: no seed belongs to the last one, and some of its seeds were replaced.
+    /// Start a new bootstrap attempt, because no seed accepted the last attempt and some seeds have restarted since.
     RestartBootstrap,
-    /// Abandon such an attempt, because another node is about to bootstrap a cluster.
+    /// Abandon the outdated bootstrap attempt, because another node is about to bootstrap a cluster.
     Yield,
     /// Log this error instead of bootstrapping a cluster: two seeds have the same name, or are one process.
     Refuse(String),
@@ -206,7 +207,7 @@ impl Joiner {
         Self { gateway, ..self }
     }
 
-    /// Receives the cluster once there is one.
+    /// Returns a channel that receives this node's cluster, once the node has a cluster.
     pub fn subscribe(&self) -> watch::Receiver<Option<ClusterId>> {
         self.cluster.subscribe()
     }
@@ -276,7 +277,7 @@ impl Joiner {
         ctx.run_later(timers::delay(period), Self::repeat_rounds);
     }
 
-    /// Asks the seeds, unless a round is under way or a leader knows this node.
+    /// Asks all seeds for their identity, unless a round is in progress or this node is registered with a live leader.
     fn start_round(&mut self, ctx: &mut Context<Self>) {
         let limit = Duration::from_millis(REJOIN_DELAY_MS);
         let should_rejoin = self
@@ -332,7 +333,7 @@ impl Joiner {
         if let Some(address) = self.seed_to_join(identities, is_foreign) {
             return Action::Join(address);
         }
-        // If a leader tries to reach one of these nodes, its cluster is still alive on nodes that are not seeds.
+        // If a leader tries to reach this node or a seed, the leader's cluster is still alive on other nodes.
         if self.calling_leader().is_some() || identities.values().any(|identity| identity.called) {
             return Action::Wait;
         }
@@ -340,7 +341,7 @@ impl Joiner {
         let all_empty = identities
             .values()
             .all(|identity| identity.cluster.is_none());
-        // A node may start its claimed epoch long after others saw the claim, if the object store responded slowly.
+        // If the object store is slow, another seed may start an epoch long after it has claimed the epoch there.
         let has_rival = self.other_bootstrappers(identities).next().is_some();
         let yield_limit = Duration::from_millis(INIT_YIELD_MS);
         let should_yield = !self.introduction.init || self.started.elapsed() < yield_limit;
@@ -356,31 +357,31 @@ impl Joiner {
                 Action::Wait
             };
         }
-        // `identities` is in order of address, so all seeds agree on which one bootstraps. A node that cannot vote
-        // cannot begin alone.
+        // `identities` is sorted by address, so all seeds agree on which seed bootstraps. Seeds that may vote are
+        // preferred, because only a voter can start a cluster alone.
         let mut voters = identities
             .values()
             .filter(|identity| identity.contact.may_vote);
         let first = voters.next().or(identities.values().next());
-        let bootstraps = first.is_some_and(|identity| identity.id == own);
-        let replaced = |(_, attempt): &(ClusterId, Configuration)| {
+        let is_first_seed = first.is_some_and(|identity| identity.id == own);
+        let has_new_seed = |(_, attempt): &(ClusterId, Configuration)| {
             let mut living = identities.values().map(|identity| identity.id);
             !living.all(|id| attempt.contacts.contains_key(&id))
         };
         match (&self.bootstrap, seed_conflict(identities)) {
-            (Some(attempt), _) if !(all_answered && all_empty && replaced(attempt)) => {
+            (Some(attempt), _) if !(all_answered && all_empty && has_new_seed(attempt)) => {
                 Action::Bootstrap
             }
             (Some(_), _) if has_rival => Action::Yield,
-            (_, Some(refused)) => Action::Refuse(refused),
+            (_, Some(reason)) => Action::Refuse(reason),
             (Some(_), None) => Action::RestartBootstrap,
-            (None, None) if bootstraps && all_answered && all_empty => Action::Bootstrap,
+            (None, None) if is_first_seed && all_answered && all_empty => Action::Bootstrap,
             (None, None) => Action::Wait,
         }
     }
 
-    /// The seed to ask for admission: one of the latest epoch, preferably one that knows a leader. Each attempt asks
-    /// the next one.
+    /// Chooses the seed to ask for admission: a seed of the latest epoch, preferably a seed that knows a leader. Each
+    /// attempt chooses the next candidate.
     fn seed_to_join(
         &self,
         identities: &BTreeMap<String, Identity>,
@@ -407,18 +408,18 @@ impl Joiner {
     }
 
     /// The address to ask if no node of this node's cluster responds. A node that cannot vote never leads, so it asks
-    /// its seeds. If it is a revoked worker, they respond only with the reason for the rejection.
+    /// a seed, not itself. To a worker whose token was revoked, seeds send nothing but the reason for the rejection.
     fn fallback_address(&self) -> String {
         let own = &self.introduction.contact;
         let others = self.introduction.seeds.iter();
         let others: Vec<_> = others.filter(|seed| **seed != own.address).collect();
         match self.attempts.checked_rem(others.len()) {
-            Some(turn) if !own.may_vote => others[turn].clone(),
+            Some(index) if !own.may_vote => others[index].clone(),
             _ => own.address.clone(),
         }
     }
 
-    /// Gives up an attempt to bootstrap that no seed has accepted, because there is another cluster.
+    /// Abandons this node's bootstrap attempt, unless a seed has accepted it. Called when another cluster was found.
     fn abandon_attempt(&mut self, identities: &BTreeMap<String, Identity>) {
         let accepted = |(cluster, _): &(ClusterId, Configuration)| {
             let mut seeds = identities.values();
@@ -432,7 +433,7 @@ impl Joiner {
     fn enter_cluster(&mut self, cluster: ClusterId, bootstrap: Option<Configuration>) {
         assert!(
             self.may_belong_to(cluster),
-            "an incarnation belongs to one cluster for ever"
+            "an incarnation must never change its cluster"
         );
         self.cluster.send_replace(Some(cluster));
         self.drop_loaded_state();
@@ -479,8 +480,8 @@ impl Handler<RoundEnded> for Joiner {
             self.forward_bootstrap(&identities, ctx);
         }
         let next = self.next_action(&identities);
-        let begins = next == Action::Bootstrap && self.bootstrap.is_none();
-        if self.bootstrap_delay.must_wait(begins) {
+        let is_new_attempt = next == Action::Bootstrap && self.bootstrap.is_none();
+        if self.bootstrap_delay.must_wait(is_new_attempt) {
             self.busy = false;
             return;
         }
@@ -570,7 +571,7 @@ impl Handler<Adopt> for Joiner {
                 self.bootstrap = None;
                 self.enter_cluster(cluster, None);
             }
-            // A recovery may have failed after this node had promised to leave this epoch, so it must take part again.
+            // This node may have promised to leave this epoch for a recovery that then failed. So restart Raft.
             Some(own) if own == cluster => self.start_raft(StartRaft {
                 cluster,
                 bootstrap: None,
@@ -585,11 +586,11 @@ impl Handler<GetJoinState> for Joiner {
 
     fn handle(&mut self, _: GetJoinState, _: &mut Self::Context) -> Self::Result {
         let cluster = self.cluster();
-        let claims = self.restoring.as_ref().is_some_and(Restoring::is_claiming);
+        let is_claiming = self.restoring.as_ref().is_some_and(Restoring::is_claiming);
         MessageResult(JoinState {
             cluster,
             called: cluster.is_none() && self.calling_leader().is_some(),
-            bootstraps: cluster.is_none() && (claims || self.bootstrap.is_some()),
+            bootstraps: cluster.is_none() && (is_claiming || self.bootstrap.is_some()),
         })
     }
 }

@@ -8,19 +8,19 @@ use crate::control::Outcome;
 use crate::control::replica_set::failure_condition_patch;
 use crate::resource::{Cache, Reply, Request, Status, Verb};
 
-/// One key's part of a submit.
+/// The writes that the reconciliation of one key adds to a `Submit` message.
 pub(super) struct KeyWrites {
     pub(super) work: Work,
-    /// How many of the submit's requests belong to it.
+    /// The number of requests in the `Submit` that belong to this key.
     pub(super) requests: usize,
-    /// Events to write, each with the position of the request that must have succeeded.
+    /// Events, each with the index of a request of this key. An Event is written only if its request succeeds.
     pub(super) events: Vec<(usize, Request)>,
     pub(super) requeue_after: Option<Duration>,
     /// The reconciler asked for more than one submit can carry.
     pub(super) is_truncated: bool,
 }
 
-/// The writes of one turn. Invariant: the counts in `keys` add up to the number of `requests`.
+/// The writes of several keys. Invariant: the counts in `keys` add up to the number of `requests`.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) keys: Vec<KeyWrites>,
@@ -47,11 +47,12 @@ impl Batch {
         writes
     }
 
-    /// Splits off the requests that fit into one submit. Some requests of the last key may remain.
+    /// Removes and returns the keys whose requests fit into one submit. If the last key does not fit, that key stays
+    /// in `self` with all its requests.
     pub(super) fn split_first(&mut self) -> Self {
         let mut first = std::mem::take(self);
         if first.requests.len() > SUBMIT_REQUESTS_MAX {
-            let last = first.keys.pop().expect("requests come with their keys");
+            let last = first.keys.pop().expect("every request belongs to a key");
             self.requests = first
                 .requests
                 .split_off(first.requests.len() - last.requests);
@@ -61,27 +62,28 @@ impl Batch {
     }
 }
 
-/// Returns the Events for writes that have a reply, and the note to record on an object whose write was rejected.
-/// Hundreds of writes may be rejected for the same reason, so only the first rejection is reported.
+/// Returns the Events to write after these replies. If a write was rejected, also returns a patch that records the
+/// failure as a condition of the owner. Hundreds of writes may be rejected for the same reason, so only the first
+/// rejection is reported.
 pub(super) fn events_of_replies(
     events: Vec<(usize, Request)>,
     replies: &[Result<Reply, Status>],
     cache: &Cache,
     now: jiff::Timestamp,
 ) -> (Vec<Request>, Option<Request>) {
-    let (mut to_write, mut failure_note, mut refusal) = (Vec::new(), None, None);
+    let (mut events_to_write, mut condition_patch, mut refusal) = (Vec::new(), None, None);
     for (index, event) in events {
         match replies.get(index) {
-            Some(Ok(_)) => to_write.push(event),
+            Some(Ok(_)) => events_to_write.push(event),
             Some(Err(status)) if refusal.is_none() && is_refusal(status) => {
                 refusal = Some(status);
-                failure_note = failure_condition_patch(cache, &event, status, now);
-                to_write.extend(failed_event(event, status));
+                condition_patch = failure_condition_patch(cache, &event, status, now);
+                events_to_write.extend(failed_event(event, status));
             }
             _ => {}
         }
     }
-    (to_write, failure_note)
+    (events_to_write, condition_patch)
 }
 
 /// Whether a write was rejected because of its content, rather than its timing.
@@ -89,7 +91,8 @@ fn is_refusal(status: &Status) -> bool {
     (400..500).contains(&status.code) && !matches!(status.code, 404 | 409 | 429)
 }
 
-/// Changes the Event for a successful write into one about its refusal, with Kubernetes' reasons.
+/// Converts the Event for a successful write into the Event for a rejected write. For example, `SuccessfulCreate`
+/// becomes `FailedCreate`, as in Kubernetes.
 fn failed_event(mut event: Request, status: &Status) -> Option<Request> {
     let Verb::Create(object) = &mut event.verb else {
         return None;
@@ -110,7 +113,7 @@ fn failed_event(mut event: Request, status: &Status) -> Option<Request> {
     Some(event)
 }
 
-/// The delay before retrying a write that was rejected as too early.
+/// Returns the retry delay that a 429 (Too Many Requests) response asks for.
 pub(super) fn retry_after(status: &Status) -> Option<Duration> {
     let details: serde_json::Value = serde_json::from_str(&status.details).ok()?;
     let seconds = details["retryAfterSeconds"].as_u64()?;

@@ -4,10 +4,11 @@
 //! cluster this happens on another thread ([`MapJob`]), because one pod may have to be compared with the selectors
 //! of ten thousand Services.
 //!
-//! Two searches run in small steps, so that they do not delay other changes. The first finds the dependents of a
-//! deleted owner, of which there may be a hundred thousand. The second has the lowest priority, and finds the
-//! ReplicaSets that may adopt a pod without an owner. In a namespace with ten thousand ReplicaSets it takes as long as
-//! all other work together.
+//! Two searches run in small steps, so that they do not delay other changes:
+//!
+//! - The search for the dependents of a deleted owner. An owner may have a hundred thousand dependents.
+//! - The search for *adopters*: the ReplicaSets that may adopt a pod without an owner. This search has the lowest
+//!   priority. In a namespace with ten thousand ReplicaSets, it takes as long as all other work together.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,11 +34,11 @@ pub(super) struct PendingChanges {
     mapped_count: usize,
     /// Whether another thread is processing changes right now.
     is_mapping: bool,
-    /// Owners whose dependents are to be reconciled, each with the number of the controller that finds them.
+    /// Owners whose dependents must be reconciled, each with the index of the controller that finds the dependents.
     owners: WorkQueue<(usize, String)>,
     /// The owner whose dependents are being queued, and the last dependent that was queued.
     dependents_search: Option<((usize, String), Option<ObjectKey>)>,
-    /// Objects without an owner, each with the number of the controller that may adopt it.
+    /// Objects without an owner, each with the index of the controller that may adopt the object.
     orphans: WorkQueue<(usize, ObjectKey)>,
     /// The object whose adopters are being searched, and where the search continues.
     adopters_search: Option<((usize, ObjectKey), Option<ObjectKey>)>,
@@ -115,7 +116,7 @@ impl MapJob {
     }
 }
 
-/// Whether a change may permit objects in its namespace that were refused before.
+/// Whether a change may relax the limits of a namespace, so that writes that were rejected may now succeed.
 fn may_allow_writes(change: &Change) -> bool {
     matches!(change.prefix.as_str(), "limitranges" | "resourcequotas")
 }
@@ -134,8 +135,8 @@ impl PendingChanges {
 
     /// Whether there is nothing to process right now.
     pub(super) fn is_empty(&self) -> bool {
-        let has_no_work = self.changes.is_empty() || self.is_mapping;
-        has_no_work && self.owners.is_empty() && self.orphans.is_empty()
+        let has_nothing_to_map = self.changes.is_empty() || self.is_mapping;
+        has_nothing_to_map && self.owners.is_empty() && self.orphans.is_empty()
     }
 
     /// Returns the batch that contains the next change. That change is at index `mapped_count`.
@@ -151,7 +152,7 @@ impl PendingChanges {
         None
     }
 
-    /// Queues the keys that the next change concerns. False if there is no change left.
+    /// Queues the keys that the next change affects. Returns false if there is no change left.
     pub(super) fn map_next(
         &mut self,
         controllers: &[Box<dyn Controller>],
@@ -163,7 +164,7 @@ impl PendingChanges {
         };
         let keys = map_change(controllers, cache, &changes[self.mapped_count]);
         self.mapped_count += 1;
-        self.queue(keys, queues);
+        self.queue_keys(keys, queues);
         true
     }
 
@@ -186,12 +187,12 @@ impl PendingChanges {
     /// Queues the keys that the other thread has found.
     pub(super) fn finish_job(&mut self, mapped: MappedKeys, queues: &mut Queues) {
         self.is_mapping = false;
-        // No answers means that the thread failed. Skip the change, so that it does not cause the same failure again.
+        // A count of 0 means that the thread failed. Skip the change, so that it does not cause the same failure again.
         self.mapped_count += mapped.mapped_count.max(1);
-        self.queue(mapped.keys, queues);
+        self.queue_keys(mapped.keys, queues);
     }
 
-    fn queue(&mut self, all_keys: Vec<ControllerKeys>, queues: &mut Queues) {
+    fn queue_keys(&mut self, all_keys: Vec<ControllerKeys>, queues: &mut Queues) {
         for controller_keys in all_keys {
             let index = controller_keys.controller;
             if let Some(owner) = controller_keys.owner {
@@ -206,14 +207,14 @@ impl PendingChanges {
         }
     }
 
-    /// Queues some of the dependents of an owner. False if there is no such owner left.
+    /// Queues the next few dependents of an owner. Returns false if no owner is waiting for a search.
     pub(super) fn queue_dependents(
         &mut self,
         controllers: &[Box<dyn Controller>],
         cache: &Cache,
         queues: &mut Queues,
     ) -> bool {
-        // If no search is in progress, the next owner's begins.
+        // If no search is in progress, start the search for the next owner.
         let next = || Some((self.owners.take(Duration::ZERO)?, None));
         let Some((owner, last)) = self.dependents_search.take().or_else(next) else {
             return false;
@@ -232,7 +233,7 @@ impl PendingChanges {
         true
     }
 
-    /// Queues some of the keys that may adopt an object. False if there is no such object left.
+    /// Queues the next few keys that may adopt an orphan. Returns false if no orphan is waiting for a search.
     pub(super) fn queue_adopters(
         &mut self,
         controllers: &[Box<dyn Controller>],

@@ -1,6 +1,6 @@
-//! Delays owners whose new pods are deleted at once. Without this, a ReplicaSet whose template names a missing node, or
-//! a node with a taint that its pods do not tolerate, would create and lose hundreds of pods every few milliseconds,
-//! without end.
+//! Delays owners whose new pods are deleted at once. For example, the template of a ReplicaSet may name a node that is
+//! missing, or that has a taint which the pods do not tolerate. Without a delay, the ReplicaSet would create and lose
+//! hundreds of pods every few milliseconds, forever.
 //!
 //! Only the creation of pods is delayed; all other writes of the controller go through. A pod that lived for a few
 //! seconds may be replaced at once, because thousands of pods must be replaced when machines fail. This module does not
@@ -20,14 +20,14 @@ use crate::resource::{Cache, ObjectKey, Verb};
 /// A pod that is deleted within this time after its creation counts as lost. An owner whose pods live longer may
 /// always replace them at once.
 const SHORT_LIVED_AGE: Duration = Duration::from_secs(5);
-/// The first wait; each further one is twice as long.
+/// The first delay. Each later delay is twice as long as the previous one.
 const BACKOFF_INITIAL: Duration = Duration::from_millis(10);
-/// The longest wait. It limits the delay after an operator has fixed the cause.
+/// The longest delay. After an operator has fixed the cause, pods are created again within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of doublings. 2^13 times `BACKOFF_INITIAL` already exceeds `BACKOFF_MAX`.
 const FAILURES_COUNTED_MAX: u32 = 13;
 /// An owner that has created no pods for this long is forgotten.
-const FORGET_AFTER: Duration = Duration::from_secs(180);
+const OWNER_TTL: Duration = Duration::from_secs(180);
 
 /// The owners that created pods lately. Times are from the node's monotonic clock.
 #[derive(Default)]
@@ -41,10 +41,10 @@ pub(super) struct PodChurn {
 
 #[derive(Default)]
 struct OwnerBackoff {
-    /// How many pods the owner created last, and when.
+    /// The number of pods that the owner created in its last reconciliation, and the time of that reconciliation.
     created: usize,
     created_at: Duration,
-    /// How many of these were deleted too soon.
+    /// How many of those pods were deleted within [`SHORT_LIVED_AGE`].
     lost: usize,
     /// The number of consecutive times that the owner lost most of its new pods.
     failures: u32,
@@ -79,7 +79,7 @@ impl PodChurn {
             let Some(backoff) = self.owners.get_mut(&owner.uid) else {
                 continue;
             };
-            let active =
+            let is_active_in =
                 |cache: &Cache| cache.get::<Pod>(&change.key).is_some_and(|p| is_active(p));
             // A pod that is in neither cache was created and deleted in between.
             let before = old.get::<Pod>(&change.key);
@@ -88,7 +88,7 @@ impl PodChurn {
             // A Job's pod may have done its work within a second.
             let after = new.get::<Pod>(&change.key);
             let has_succeeded = after.is_some_and(|pod| phase(pod) == "Succeeded");
-            let is_lost = !active(new) && !has_succeeded;
+            let is_lost = !is_active_in(new) && !has_succeeded;
             if was_active && is_young && is_lost && !backoff.has_waited() {
                 backoff.lost += 1;
             }
@@ -98,13 +98,13 @@ impl PodChurn {
     /// Removes pod creations from an outcome if most of the owner's previous new pods were deleted at once.
     pub(super) fn hold_back(&mut self, outcome: &mut Outcome, now: Duration) {
         self.scaled_down_pods
-            .extend(outcome.writes.iter().filter_map(scaled_down));
+            .extend(outcome.writes.iter().filter_map(scaled_down_pod));
         let mut owners = outcome.writes.iter().filter_map(owner_of_new_pod);
         let Some(owner) = owners.next() else { return };
         let count = 1 + owners.count();
         self.prune(now);
         let backoff = self.owners.entry(owner.to_owned()).or_default();
-        if let Some(wait) = backoff.wait(count, now) {
+        if let Some(wait) = backoff.try_create_pods(count, now) {
             let is_other_write = |write: &Write| owner_of_new_pod(write).is_none();
             outcome.writes.retain(is_other_write);
             outcome.requeue_within(wait);
@@ -113,12 +113,12 @@ impl PodChurn {
 
     fn prune(&mut self, now: Duration) {
         if now >= self.next_prune {
-            self.next_prune = now + FORGET_AFTER;
+            self.next_prune = now + OWNER_TTL;
             let is_recent = |backoff: &OwnerBackoff| {
-                backoff.created_at.max(backoff.blocked_until) + FORGET_AFTER > now
+                backoff.created_at.max(backoff.blocked_until) + OWNER_TTL > now
             };
             self.owners.retain(|_, backoff| is_recent(backoff));
-            // The deletion of these pods did not happen.
+            // Any pods that remain in this set were never deleted.
             self.scaled_down_pods.clear();
         }
     }
@@ -126,7 +126,7 @@ impl PodChurn {
 
 impl OwnerBackoff {
     /// Records that the owner creates `count` pods now, or returns how long it has to wait.
-    fn wait(&mut self, count: usize, now: Duration) -> Option<Duration> {
+    fn try_create_pods(&mut self, count: usize, now: Duration) -> Option<Duration> {
         let mostly_lost = self.lost > 0 && 2 * self.lost >= self.created;
         if mostly_lost && !self.has_waited() {
             self.blocked_until =
@@ -146,10 +146,10 @@ impl OwnerBackoff {
 }
 
 /// Returns the pod that this write deletes because its ReplicaSet scales down.
-fn scaled_down(write: &Write) -> Option<ObjectKey> {
+fn scaled_down_pod(write: &Write) -> Option<ObjectKey> {
     let request = &write.request;
-    let deletes = matches!(request.verb, Verb::Delete(_)) && request.resource.plural == "pods";
-    let is_scale_down = deletes && request.user == replica_set::WRITER.user;
+    let is_pod_deletion = matches!(request.verb, Verb::Delete(_)) && request.resource.plural == "pods";
+    let is_scale_down = is_pod_deletion && request.user == replica_set::WRITER.user;
     let (namespace, name) = (request.namespace.as_ref()?, request.name.as_ref()?);
     is_scale_down.then(|| ObjectKey::new(namespace, name))
 }
@@ -182,11 +182,12 @@ mod tests {
         Duration::from_millis(n)
     }
 
-    /// Repeatedly creates `created` pods and loses `lost` of them, as fast as allowed. Returns the rounds before `end`.
-    fn rounds(backoff: &mut OwnerBackoff, created: usize, lost: usize, end: Duration) -> usize {
+    /// Creates `created` pods and loses `lost` of them, again and again, as fast as the backoff allows. Returns how
+    /// many times pods were created before the time `end`.
+    fn count_rounds(backoff: &mut OwnerBackoff, created: usize, lost: usize, end: Duration) -> usize {
         let (mut now, mut rounds) = (backoff.created_at.max(backoff.blocked_until), 0);
         while now < end {
-            if let Some(wait) = backoff.wait(created, now) {
+            if let Some(wait) = backoff.try_create_pods(created, now) {
                 now += wait;
             } else {
                 rounds += 1;
@@ -201,33 +202,33 @@ mod tests {
     fn an_owner_that_keeps_losing_pods_backs_off() {
         let mut backoff = OwnerBackoff::default();
         let minute = ms(60_000);
-        let attempts = rounds(&mut backoff, 100, 100, minute);
+        let attempts = count_rounds(&mut backoff, 100, 100, minute);
         assert!((12..=14).contains(&attempts), "{attempts}");
-        assert!(rounds(&mut backoff, 100, 60, 10 * minute) <= 10);
+        assert!(count_rounds(&mut backoff, 100, 60, 10 * minute) <= 10);
     }
 
     #[test]
     fn an_owner_that_loses_few_pods_does_not_wait() {
         let mut backoff = OwnerBackoff::default();
-        assert_eq!(rounds(&mut backoff, 500, 110, ms(1_000)), 200);
+        assert_eq!(count_rounds(&mut backoff, 500, 110, ms(1_000)), 200);
     }
 
     #[test]
     fn surviving_pods_reset_the_backoff() {
         let mut backoff = OwnerBackoff::default();
-        rounds(&mut backoff, 1, 1, ms(60_000));
+        count_rounds(&mut backoff, 1, 1, ms(60_000));
         let now = backoff.blocked_until.max(backoff.created_at) + ms(100_000);
-        assert_eq!(backoff.wait(1, now), None);
+        assert_eq!(backoff.try_create_pods(1, now), None);
         backoff.lost = 0;
-        assert_eq!(backoff.wait(1, now + SHORT_LIVED_AGE), None);
+        assert_eq!(backoff.try_create_pods(1, now + SHORT_LIVED_AGE), None);
         backoff.lost = 1;
         let soon = now + SHORT_LIVED_AGE + ms(5);
-        assert_eq!(backoff.wait(1, soon), Some(BACKOFF_INITIAL));
+        assert_eq!(backoff.try_create_pods(1, soon), Some(BACKOFF_INITIAL));
     }
 
-    /// A Job with short tasks would otherwise pause for longer after each of them.
+    /// If succeeded pods counted as lost, a Job with short tasks would be delayed more after each task.
     #[test]
-    fn ended_pod_is_not_counted_as_lost() {
+    fn a_succeeded_pod_is_not_counted_as_lost_but_a_failed_pod_is() {
         for (phase, lost) in [("Succeeded", 0), ("Failed", 1)] {
             let mut world = World::new();
             let owner = json!({"apiVersion": "batch/v1", "kind": "Job", "name": "j", "uid": "u", "controller": true});

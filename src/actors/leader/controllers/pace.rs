@@ -1,4 +1,4 @@
-//! Pauses a key after expensive work, so that other work can run: the same thread serves users' requests.
+//! Pauses a key after an expensive reconciliation, because the same thread must also serve users' requests.
 //!
 //! The pause is proportional to the time that the work took, so controllers slow down on a busy node but not on an idle
 //! one. No change is lost meanwhile: a paused key counts as busy, and is reconciled again if it changed.
@@ -8,23 +8,25 @@ use std::time::Duration;
 
 use crate::resource::ObjectKey;
 
-/// Reconciling one key may use at most 1/10 of the time. A ReplicaSet with ten thousand pods takes a few milliseconds
-/// to reconcile, at every change of one of its pods.
+/// A key is paused for this factor times its reconcile time, so one key uses at most a tenth of the thread's time. A
+/// ReplicaSet with ten thousand pods needs this limit: each change of a pod costs a few milliseconds.
 const RECONCILE_PAUSE_FACTOR: u32 = 10;
 /// The number of writes in one reconciliation that counts as a burst.
 const BURST_WRITES: usize = 200;
-/// After a burst, all keys with bursts are paused. The pause is this factor times the time until the cache contained
-/// the writes. The follow-up work (Events, scheduling, messages to nodes) is several times larger, and runs meanwhile.
+/// The pause after a burst is this factor times the time that the writes took to reach the cache. The pauses of all
+/// keys with bursts add up. They leave time for the work that the writes cause (Events, scheduling, messages to nodes),
+/// which takes several times longer than the writes.
 const BURST_PAUSE_FACTOR: u32 = 12;
-/// The number of write rounds after which a key is throttled. A burst counts as one round, so even long tasks finish
-/// earlier: deleting a namespace with half a million objects, or a ReplicaSet with a quarter of a million pods.
+/// The number of rounds after which a key is throttled. A *round* is one reconciliation that writes, even if it is a
+/// burst. Even large tasks need fewer rounds, such as deleting a namespace with half a million objects, or a
+/// ReplicaSet with a quarter of a million pods.
 const ROUNDS_MAX: u32 = 500;
 /// A throttled key may write once per interval. Without this limit, two controllers that undo each other's work, or a
 /// controller and a client, would write at full speed forever.
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// The minimum number of tracked keys before expired entries are removed.
 const PRUNE_THRESHOLD_MIN: usize = 4_096;
-/// A shorter pause is not worth a timer.
+/// Pauses shorter than this are skipped, because they are not worth a timer.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 /// The longest pause after one reconciliation.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -36,7 +38,7 @@ pub(super) struct Work {
     pub(super) began: Duration,
     /// How long the reconciler took.
     pub(super) reconcile_time: Duration,
-    /// How many writes it asked for.
+    /// The number of writes that the reconciler asked for.
     pub(super) writes: usize,
 }
 
@@ -52,16 +54,16 @@ pub(super) struct Pace {
 /// Counts how often each key writes.
 #[derive(Default)]
 struct Rounds {
-    /// For each key, the time at which its rounds so far would end at a rate of one per [`ROUND_INTERVAL`]. A time in
-    /// the past has no effect.
+    /// For each key, a deadline that every round moves forward by [`ROUND_INTERVAL`]. A key is throttled while its
+    /// deadline is more than [`ROUNDS_MAX`] intervals ahead. A deadline in the past has expired.
     done_at: BTreeMap<(usize, ObjectKey), Duration>,
-    /// The number of entries at which the expired ones are removed.
+    /// When `done_at` has this many entries, the expired entries are removed.
     prune_at: usize,
 }
 
 impl Rounds {
-    /// Counts one more round of a key, and returns when the next one may come.
-    fn count(&mut self, work: &Work, now: Duration) -> Duration {
+    /// Counts one more round of a key. Returns the earliest time for the key's next round.
+    fn count_round(&mut self, work: &Work, now: Duration) -> Duration {
         if self.done_at.len() >= self.prune_at {
             self.done_at.retain(|_, done_at| *done_at > now);
             self.prune_at = PRUNE_THRESHOLD_MIN.max(2 * self.done_at.len());
@@ -83,7 +85,7 @@ impl Pace {
             until = until.max(self.next_burst);
         }
         if work.writes > 0 {
-            until = until.max(self.rounds.count(&work, now));
+            until = until.max(self.rounds.count_round(&work, now));
         }
         if until < now + PAUSE_MIN {
             return Some(work);
@@ -126,9 +128,9 @@ mod tests {
     #[test]
     fn cheap_work_needs_no_pause() {
         let mut pace = Pace::default();
-        let (short, few) = (Duration::from_micros(100), 3);
+        let (short_time, few_writes) = (Duration::from_micros(100), 3);
         assert!(
-            pace.pause_if_expensive(work("a", ms(0), short, few), ms(500))
+            pace.pause_if_expensive(work("a", ms(0), short_time, few_writes), ms(500))
                 .is_some()
         );
         assert_eq!(pace.next_due(), None);
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn bursts_of_many_keys_come_one_after_the_other() {
+    fn the_pauses_after_bursts_of_several_keys_add_up() {
         let mut pace = Pace::default();
         for name in ["a", "b", "c"] {
             assert!(

@@ -1,7 +1,7 @@
 //! Reconciles keys outside of Raft's thread.
 //!
-//! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. On Raft's thread that would cost
-//! the leader its leadership, and the next leader would start with the same key.
+//! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. If Raft's thread were blocked for
+//! seconds, the leader would lose its leadership. The next leader would then be blocked by the same key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
 const ROUND_BUDGET: Duration = Duration::from_millis(5);
-/// Estimates the cost of reconciling a key: for each cached object, at most the time to parse this many bytes.
+/// The cost of reconciling a key, for each object in the cache. The unit is the time needed to parse one byte.
 pub(super) const BYTES_PER_OBJECT: usize = 16;
 
-/// The keys of one round.
+/// A round: several keys that are reconciled one after another in one job.
 pub(super) struct Round {
     pub(super) controllers: Arc<Vec<Box<dyn Controller>>>,
     pub(super) cache: Cache,
@@ -36,7 +36,7 @@ pub(super) struct Reconciled {
     pub(super) controller: usize,
     pub(super) key: ObjectKey,
     pub(super) outcome: Result<Outcome, String>,
-    /// How long it took.
+    /// How long the reconciliation took.
     pub(super) took: Duration,
 }
 

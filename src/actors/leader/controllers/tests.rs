@@ -32,7 +32,7 @@ fn new_host(leader: &Handle, controllers: Vec<Box<dyn Controller>>) -> Controlle
     ControllerHost::new(controllers, submit, clock, Entropy::from_seed(1))
 }
 
-/// Real time, with the date that a test's leader writes into objects.
+/// A clock whose monotonic time is real. Its wall time is the fixed date that the test leader writes into objects.
 struct LeadersClock(SystemClock);
 
 impl Clock for LeadersClock {
@@ -49,7 +49,7 @@ impl Clock for LeadersClock {
     }
 }
 
-fn sets() -> Vec<Box<dyn Controller>> {
+fn replica_set_controller() -> Vec<Box<dyn Controller>> {
     vec![Box::new(ReplicaSets)]
 }
 
@@ -77,7 +77,7 @@ async fn leader_with_replica_set() -> Handle {
 #[actix::test]
 async fn a_new_leader_reconciles_existing_objects_and_writes_events() {
     let leader = leader_with_replica_set().await;
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader
         .wait_for("events/", 3, |e| e["reason"] == "SuccessfulCreate")
@@ -92,15 +92,15 @@ async fn a_new_leader_reconciles_existing_objects_and_writes_events() {
 async fn a_key_waits_until_the_cache_shows_its_own_writes() {
     let leader = leader_with_replica_set().await;
     leader.withhold_changes(true).await;
-    // The second pod is refused, so the key is due again long before the cache shows its first and third pod.
+    // Creating the second pod fails, so the key is due for a retry while the cache still lacks the other two pods.
     leader.refuse(vec![false, true]).await;
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     leader.wait_for("pods/", 2, |_| true).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(
         leader.creates("pods").await,
         3,
-        "it must not act on a cache without its own pods"
+        "the controller should wait until the cache contains the pods that it created"
     );
     leader.withhold_changes(false).await;
     leader.wait_for("pods/", 3, |_| true).await;
@@ -114,7 +114,7 @@ async fn a_key_waits_until_the_cache_shows_its_own_writes() {
 async fn refused_writes_are_retried_without_events() {
     let leader = leader_with_replica_set().await;
     leader.refuse(vec![true; 8]).await;
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader.wait_for("events/", 3, |_| true).await;
     assert_eq!(leader.objects("pods/").await.len(), 3);
@@ -134,7 +134,7 @@ async fn an_event_says_why_a_pod_cannot_be_created() {
     let spec = json!({"selector": {"matchLabels": {"app": "web"}}, "template": template});
     let set = json!({"metadata": {"name": "web", "namespace": "default"}, "spec": spec});
     leader.create("replicasets.apps", set).await;
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     // Each attempt may write an Event.
     let is_failure = |event: &Value| event["reason"] == "FailedCreate";
     let events = leader
@@ -164,8 +164,8 @@ async fn rc_quota_failure() {
         .await;
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(ReplicationControllers)];
     leader.lead(&host(&leader, controllers)).await;
-    let fails = |rc: &Value| rc["status"]["conditions"][0]["type"] == "ReplicaFailure";
-    let failing = leader.wait_for("replicationcontrollers/", 1, fails).await;
+    let has_failure = |rc: &Value| rc["status"]["conditions"][0]["type"] == "ReplicaFailure";
+    let failing = leader.wait_for("replicationcontrollers/", 1, has_failure).await;
     let condition = &failing[0]["status"]["conditions"][0];
     let message = condition["message"].as_str().unwrap();
     assert!(
@@ -180,7 +180,7 @@ async fn rc_quota_failure() {
         )
         .await;
     leader
-        .wait_for("replicationcontrollers/", 1, |rc| !fails(rc))
+        .wait_for("replicationcontrollers/", 1, |rc| !has_failure(rc))
         .await;
     leader
         .patch(
@@ -188,7 +188,7 @@ async fn rc_quota_failure() {
             json!({"spec": {"replicas": 3}}),
         )
         .await;
-    leader.wait_for("replicationcontrollers/", 1, fails).await;
+    leader.wait_for("replicationcontrollers/", 1, has_failure).await;
     leader
         .patch(
             "resourcequotas/default/q",
@@ -197,7 +197,7 @@ async fn rc_quota_failure() {
         .await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader
-        .wait_for("replicationcontrollers/", 1, |rc| !fails(rc))
+        .wait_for("replicationcontrollers/", 1, |rc| !has_failure(rc))
         .await;
 }
 
@@ -205,7 +205,7 @@ async fn rc_quota_failure() {
 async fn answers_from_an_earlier_leadership_are_dropped() {
     let leader = leader_with_replica_set().await;
     leader.hold_replies(true).await;
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     leader.wait_for("pods/", 3, |_| true).await;
     leader.re_elect().await;
     // The replies to the first leadership's writes arrive in the second one.
@@ -216,12 +216,12 @@ async fn answers_from_an_earlier_leadership_are_dropped() {
     assert_eq!(leader.creates("pods").await, 3);
     assert!(
         leader.objects("events/").await.is_empty(),
-        "stale replies cause no Events"
+        "stale replies should cause no Events"
     );
 }
 
 #[actix::test]
-async fn all_controllers_together_bring_an_empty_cluster_up() {
+async fn the_controllers_create_the_default_namespaces_and_service_accounts() {
     let leader = Handle::start();
     leader
         .lead(&host(&leader, controllers(Bootstrap::default())))
@@ -231,7 +231,7 @@ async fn all_controllers_together_bring_an_empty_cluster_up() {
 }
 
 #[actix::test]
-async fn more_writes_than_one_submit_carries_come_in_several() {
+async fn writes_beyond_the_limit_of_one_submit_are_split_into_several_submits() {
     let leader = leader_with_replica_set().await;
     for name in ["a", "b", "c"] {
         let template = json!({
@@ -248,12 +248,12 @@ async fn more_writes_than_one_submit_carries_come_in_several() {
             )
             .await;
     }
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     leader.wait_for("pods/", 1_353, |_| true).await;
     assert_eq!(leader.creates("pods").await, 1_353);
 }
 
-/// Enough expired Events for three sweeps are all deleted long before the next regular sweep.
+/// One sweep deletes only a part of these Events. The remaining sweeps must follow at once, not at the usual interval.
 #[actix::test]
 async fn expired_events_are_deleted_without_delay() {
     let leader = leader_with_replica_set().await;
@@ -293,25 +293,25 @@ async fn pods_that_are_deleted_at_once_are_recreated_with_backoff() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     let created = leader.creates("pods").await;
     // Eight waits that start at 10 ms and double each time add up to 2.5 s.
-    assert!((300..=1_100).contains(&created), "{created} pods made");
+    assert!((300..=1_100).contains(&created), "{created} pods were created");
 }
 
 #[actix::test]
 async fn a_pod_without_an_owner_is_adopted() {
     let leader = leader_with_replica_set().await;
-    leader.lead(&host(&leader, sets())).await;
+    leader.lead(&host(&leader, replica_set_controller())).await;
     leader.wait_for("pods/", 3, |_| true).await;
     let metadata = json!({"name": "free", "namespace": "default", "labels": {"app": "web"}});
     let spec = json!({"containers": [{"name": "c", "image": "i"}]});
     leader
         .create("pods", json!({"metadata": metadata, "spec": spec}))
         .await;
-    // With the adopted pod there is one too many.
+    // After the adoption, the ReplicaSet has four pods and deletes one.
     leader.wait_for("pods/", 3, |_| true).await;
 }
 
-/// There are more dependents than one search step finds. The last ConfigMap has an owner that never existed. Once it is
-/// deleted, the leader has checked everything, so only the deletion of the owner can trigger more work.
+/// There are more dependents than one search step finds. The ConfigMap `zz` has an owner that never existed. When `zz`
+/// is gone, the leader has finished checking all objects. After that, only deleting `owner` can trigger more work.
 #[actix::test]
 async fn many_dependents_are_deleted_with_their_owner() {
     let leader = leader_with_replica_set().await;
@@ -333,7 +333,7 @@ async fn many_dependents_are_deleted_with_their_owner() {
     leader
         .lead(&host(&leader, controllers(Bootstrap::default())))
         .await;
-    let is_ours = |map: &Value| {
+    let is_owner_or_dependent = |map: &Value| {
         map["metadata"]["name"]
             .as_str()
             .unwrap()
@@ -341,9 +341,9 @@ async fn many_dependents_are_deleted_with_their_owner() {
     };
     let is_last = |map: &Value| map["metadata"]["name"] == "zz";
     leader.wait_for("configmaps/", 0, is_last).await;
-    leader.wait_for("configmaps/", count + 1, is_ours).await;
+    leader.wait_for("configmaps/", count + 1, is_owner_or_dependent).await;
     leader.delete("configmaps", "default", "owner").await;
-    leader.wait_for("configmaps/", 0, is_ours).await;
+    leader.wait_for("configmaps/", 0, is_owner_or_dependent).await;
 }
 
 /// A controller that records on which threads it is asked for keys.

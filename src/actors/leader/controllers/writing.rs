@@ -25,11 +25,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
 const CONCURRENT_WRITES_MAX: usize = 8;
 
-/// What is needed to call webhooks.
+/// Sends writes through the admission webhooks.
 #[derive(Clone)]
 pub(super) struct AdmissionClient {
     admission: Admission,
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
 }
 
 /// The answer to a [`Submit`] of reconciled keys.
@@ -41,7 +41,7 @@ struct Submitted {
     replies: Vec<Result<Reply, Status>>,
 }
 
-/// The answers to the writes of a key that was admitted.
+/// The replies to the writes of one key that went through the admission webhooks.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Admitted {
@@ -51,17 +51,17 @@ struct Admitted {
 }
 
 impl AdmissionClient {
-    /// Returns the state if a webhook applies to any of these writes.
+    /// Returns a view of the store if a webhook applies to any of these writes.
     fn view_if_needed(&self, requests: &[Request]) -> Option<View> {
-        let known = self.known.borrow();
-        let view = &known.as_ref()?.view;
+        let cluster_view = self.cluster_view.borrow();
+        let view = &cluster_view.as_ref()?.view;
         let is_needed = requests
             .iter()
             .any(|request| needs_admission(view, request));
         is_needed.then(|| view.clone())
     }
 
-    /// Writes all requests. A request to which no webhook applies does not wait for the others.
+    /// Writes all requests. Requests that need no webhook are written first, so that webhooks do not delay them.
     async fn write(
         self,
         view: View,
@@ -98,14 +98,14 @@ fn needs_admission(view: &View, request: &Request) -> bool {
 }
 
 impl ControllerHost {
-    /// Sends the controllers' writes through admission webhooks. The webhook configurations are read from `known`.
+    /// Sends the controllers' writes through admission webhooks. Their configurations are read from `cluster_view`.
     #[must_use]
     pub fn with_admission(
         self,
         admission: Admission,
-        known: watch::Receiver<Option<ClusterView>>,
+        cluster_view: watch::Receiver<Option<ClusterView>>,
     ) -> Self {
-        let admission = Some(AdmissionClient { admission, known });
+        let admission = Some(AdmissionClient { admission, cluster_view });
         Self { admission, ..self }
     }
 
@@ -117,11 +117,11 @@ impl ControllerHost {
         ctx: &mut Context<Self>,
     ) -> Option<KeyWrites> {
         let start = batch.requests.len() - writes.requests;
-        let needed = self.admission.as_ref().and_then(|client| {
+        let client_and_view = self.admission.as_ref().and_then(|client| {
             let view = client.view_if_needed(&batch.requests[start..])?;
             Some((client.clone(), view))
         });
-        let (Some((client, view)), Some(leading)) = (needed, &mut self.leading) else {
+        let (Some((client, view)), Some(leading)) = (client_and_view, &mut self.leading) else {
             return Some(writes);
         };
         let requests = batch.requests.split_off(start);

@@ -10,9 +10,9 @@ use crate::resource::cache::PodSummary;
 use crate::resource::cache::nodes::is_ready;
 use crate::resource::{Cache, ObjectKey};
 
-/// How often pods are counted. With more than [`PODS_PER_TURN_MAX`], a count takes several turns.
+/// How often a batch of pods is counted. With more than [`PODS_PER_TURN_MAX`] pods, a count needs several batches.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
-/// Pods counted in one turn: about a millisecond.
+/// The maximum number of pods in one batch. Counting them takes about a millisecond.
 const PODS_PER_TURN_MAX: usize = 10_000;
 const PHASES: [&str; 5] = ["pending", "running", "succeeded", "failed", "unknown"];
 
@@ -32,10 +32,10 @@ impl Dispatcher {
             return;
         };
         let nodes = leading.cache.list::<Node>();
-        let (ready, not_ready): (Vec<_>, Vec<_>) = nodes.partition(|(_, node)| is_ready(node));
-        let ready_names = ready.iter().map(|(key, _)| key.name.as_str()).collect();
+        let (ready_nodes, not_ready): (Vec<_>, Vec<_>) = nodes.partition(|(_, node)| is_ready(node));
+        let ready_names = ready_nodes.iter().map(|(key, _)| key.name.as_str()).collect();
         let gauges = &self.metrics.nodes;
-        gauges.with_label_values(&["true"]).set(ready.len() as i64);
+        gauges.with_label_values(&["true"]).set(ready_nodes.len() as i64);
         gauges
             .with_label_values(&["false"])
             .set(not_ready.len() as i64);
@@ -52,11 +52,11 @@ impl Dispatcher {
 
 impl Counting {
     /// Counts the next batch of pods. Returns whether the count is complete.
-    fn advance(&mut self, cache: &Cache, ready: &BTreeSet<&str>) -> bool {
+    fn advance(&mut self, cache: &Cache, ready_nodes: &BTreeSet<&str>) -> bool {
         let mut pods = cache.pod_summaries_after(self.last.as_ref());
         let mut last = None;
         for (key, pod) in pods.by_ref().take(PODS_PER_TURN_MAX) {
-            *self.pods.entry(phase(pod, ready)).or_default() += 1;
+            *self.pods.entry(phase(pod, ready_nodes)).or_default() += 1;
             last = Some(key);
         }
         let is_complete = pods.next().is_none();
@@ -66,9 +66,9 @@ impl Counting {
 }
 
 /// The phase under which a pod is counted. A running pod on a node that is not ready counts as unknown.
-fn phase(pod: &PodSummary, ready: &BTreeSet<&str>) -> &'static str {
+fn phase(pod: &PodSummary, ready_nodes: &BTreeSet<&str>) -> &'static str {
     match pod.phase() {
-        "Running" if pod.node_name().is_some_and(|node| !ready.contains(node)) => "unknown",
+        "Running" if pod.node_name().is_some_and(|node| !ready_nodes.contains(node)) => "unknown",
         "Running" => "running",
         "Succeeded" => "succeeded",
         "Failed" => "failed",

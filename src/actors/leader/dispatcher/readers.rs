@@ -1,5 +1,6 @@
-//! Tracks which ConfigMaps, Secrets and claims the pods of each node read, and which of them the node has received.
-//! Each object is sent to a node once, however many pods read it, and again only when it changes.
+//! Tracks which ConfigMaps, Secrets and PersistentVolumeClaims the pods of each node read, and which of these objects
+//! the node has received. An object is sent to a node only once, even if many pods read it. It is sent again when it
+//! changes.
 //!
 //! This module does no I/O.
 
@@ -19,7 +20,7 @@ use crate::resource::{Cache, ObjectKey};
 pub(super) struct Readers(BTreeMap<Read, BTreeMap<String, usize>>);
 
 impl Readers {
-    /// Adds a pod to a node.
+    /// Records that one more pod on `node` reads these objects.
     pub(super) fn add_pod(&mut self, node: &str, reads: &BTreeSet<Read>) {
         for read in reads {
             let nodes = self.0.entry(read.clone()).or_default();
@@ -27,7 +28,7 @@ impl Readers {
         }
     }
 
-    /// Removes a pod from a node.
+    /// Records that one pod on `node` no longer reads these objects.
     pub(super) fn remove_pod(&mut self, node: &str, reads: &BTreeSet<Read>) {
         for read in reads {
             let Some(nodes) = self.0.get_mut(read) else {
@@ -57,7 +58,7 @@ impl Readers {
     }
 }
 
-/// The versions of objects that one node has received, or will when its session opens.
+/// The versions of the objects that one node has received, or will receive when its session opens.
 #[derive(Debug, Default)]
 pub(super) struct SentObjects(BTreeMap<Read, String>);
 
@@ -67,7 +68,7 @@ impl SentObjects {
         self.0.clear();
     }
 
-    /// Returns the given objects that the node does not have yet, and records them as sent.
+    /// Returns updates for the objects in `reads` whose current version the node lacks, and records them as sent.
     pub(super) fn updates(
         &mut self,
         node: &str,
@@ -95,15 +96,15 @@ impl SentObjects {
 /// An object's version and its JSON, if it exists.
 fn object(cache: &Cache, read: &Read) -> Option<(String, Bytes)> {
     match read {
-        Read::ConfigMap(key) => partial::<ConfigMap>(cache, key),
-        Read::Secret(key) => partial::<Secret>(cache, key),
+        Read::ConfigMap(key) => version_and_json::<ConfigMap>(cache, key),
+        Read::Secret(key) => version_and_json::<Secret>(cache, key),
         Read::Tokens(_) => None,
         Read::Claim(key) => {
             let volume = bound_volume(cache, key)?;
             let mut version = volume.metadata.resource_version.clone().unwrap_or_default();
             let mut volume = PersistentVolume::clone(volume);
             if let Some(secret) = login_secret(&volume)
-                && let Some((secret_version, json)) = partial::<Secret>(cache, &secret)
+                && let Some((secret_version, json)) = version_and_json::<Secret>(cache, &secret)
             {
                 version = format!("{version} {secret_version}");
                 add_login(&mut volume, &json);
@@ -115,7 +116,7 @@ fn object(cache: &Cache, read: &Read) -> Option<(String, Bytes)> {
 }
 
 /// Copies the credentials from a volume's Secret into the volume's attributes. A node may only read the Secrets of its
-/// own pods, so it cannot fetch this one itself.
+/// own pods, so the node cannot fetch the volume's Secret itself.
 fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
     let Ok(secret) = serde_json::from_slice::<Secret>(secret) else {
         return;
@@ -130,14 +131,14 @@ fn add_login(volume: &mut PersistentVolume, secret: &Bytes) {
             continue;
         }
         if let Ok(value) = String::from_utf8(value.0) {
-            // Trim as the driver does, because Secrets often end with a newline.
+            // Secrets often end with a newline. Trim the value, as the CSI driver does.
             attributes.insert(format!("{LOGIN}{name}"), value.trim().to_owned());
         }
     }
 }
 
 /// The claims whose volumes need this Secret.
-pub(super) fn claims_with(cache: &Cache, secret: &ObjectKey) -> Vec<Read> {
+pub(super) fn claims_needing_secret(cache: &Cache, secret: &ObjectKey) -> Vec<Read> {
     let volumes = cache.list::<PersistentVolume>().map(|(_, volume)| volume);
     let matching = volumes.filter(|volume| login_secret(volume).as_ref() == Some(secret));
     let claims = matching.filter_map(|volume| {
@@ -148,7 +149,7 @@ pub(super) fn claims_with(cache: &Cache, secret: &ObjectKey) -> Vec<Read> {
     claims.collect()
 }
 
-fn partial<T>(cache: &Cache, key: &ObjectKey) -> Option<(String, Bytes)>
+fn version_and_json<T>(cache: &Cache, key: &ObjectKey) -> Option<(String, Bytes)>
 where
     Partial<T>: Cached,
 {
@@ -181,22 +182,22 @@ mod tests {
         };
         assert!(
             updates(&readers, &world).is_empty(),
-            "no pod of this node reads it"
+            "a ConfigMap that no pod reads should not be sent"
         );
         readers.add_pod("n1", &reads);
         readers.add_pod("n1", &reads);
         assert_eq!(updates(&readers, &world), [true]);
         assert!(
             updates(&readers, &world).is_empty(),
-            "the node has it already"
+            "an unchanged ConfigMap should not be sent again"
         );
         world.patch("configmaps/default/m", json!({"data": {"k": "2"}}));
         assert_eq!(updates(&readers, &world), [true]);
         readers.remove_pod("n1", &reads);
-        assert!(updates(&readers, &world).is_empty(), "another pod reads it");
+        assert!(updates(&readers, &world).is_empty(), "the second pod should keep the ConfigMap on the node");
         readers.remove_pod("n1", &reads);
         assert_eq!(updates(&readers, &world), [false]);
-        assert!(readers.0.is_empty(), "removed pods leave no entries");
+        assert!(readers.0.is_empty(), "removed pods should leave no entries");
     }
 
     #[test]
@@ -235,7 +236,7 @@ mod tests {
         );
         let secret = ObjectKey::new("admins", "login");
         assert_eq!(
-            claims_with(&world.cache, &secret),
+            claims_needing_secret(&world.cache, &secret),
             std::slice::from_ref(&read)
         );
         let (after, found) = attributes(&world);

@@ -20,7 +20,7 @@ use crate::resource::cache::nodes::eviction;
 
 /// The maximum number of nodes checked in one batch. Dialling all of them takes a few milliseconds.
 const NODES_PER_TURN_MAX: usize = 50;
-/// Pause before the next turn, so that connections are opened at a rate that the system's queues can take.
+/// The delay between two batches, so that new connections do not overflow the operating system's queues.
 const BATCH_DELAY: Duration = Duration::from_millis(2);
 
 /// The dispatcher's handle to one session.
@@ -36,7 +36,8 @@ pub(super) struct SessionHandle {
 }
 
 impl Dispatcher {
-    /// Makes the sessions match the Node objects that have changed. Continues later if there are many.
+    /// Opens and closes sessions for the Node objects that have changed. If many have changed, handles one batch now
+    /// and schedules the next batch.
     pub(super) fn update_sessions(&mut self, ctx: &mut Context<Self>) {
         for _ in 0..NODES_PER_TURN_MAX {
             let leading = self
@@ -60,7 +61,7 @@ impl Dispatcher {
         }
     }
 
-    /// Makes sure that there is a session with the registered incarnation of a node, and with no other.
+    /// Makes sure that there is a session with the node's registered process. Closes a session with any other process.
     fn update_session(&mut self, name: String, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;

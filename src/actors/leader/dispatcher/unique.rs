@@ -1,6 +1,6 @@
-//! The leader's handling of unique pods, which must never run on two machines at once. It acknowledges the nodes'
-//! replies, and each acknowledgement grants a lease. It also prevents the controllers on this node from deleting a
-//! unique pod that its node may still be running (`protocol/lease.rs`).
+//! The leader's handling of unique pods, which must never run on two machines at once. The dispatcher acknowledges the
+//! nodes' replies to polls, and each acknowledgement grants a lease. The dispatcher also prevents controllers from
+//! deleting a unique pod while the pod's node may still be running it (`protocol/lease.rs`).
 //!
 //! Controllers write through this actor, which delays a forced deletion until it is safe. A client's deletion with
 //! `--force --grace-period=0` does not pass through here, because with these flags the client confirms that the pod is
@@ -27,16 +27,16 @@ const CONFIRM_TIMEOUT_MS: u64 = 1_000;
 /// Pause before a deletion with an unknown outcome is tried again.
 const RELEASE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The result of asking a quorum whether this node still leads. The replies had arrived before it was asked.
+/// The result of asking a quorum whether this node still leads. All `replies` arrived before the quorum was asked.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Confirmed {
     term: Term,
     replies: Vec<NodeReplied>,
-    leads: bool,
+    is_leader: bool,
 }
 
-/// A deletion was tried.
+/// An attempt to delete a unique pod has finished.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct ReleaseFinished {
@@ -44,10 +44,10 @@ struct ReleaseFinished {
     result: Result<Reply, Status>,
 }
 
-/// A unique pod to delete without asking its node, which has been silent for long enough.
+/// A request to delete a unique pod without asking its node, because the node has been silent for long enough.
 #[derive(Clone)]
 struct Release {
-    /// The term in which this was decided. It is valid only in that term, because another leader has not waited.
+    /// The term in which the release was decided. It is invalid in later terms, because each leader must wait itself.
     term: Term,
     node: String,
     pod: ObjectKey,
@@ -61,8 +61,8 @@ impl LeaderState {
         pods.any(|(_, pod)| pod.is_unique())
     }
 
-    /// Whether no node can have run this pod before: it was bound by this leader, in this term, in the cluster's first
-    /// epoch. No writes are lost in the first epoch, so the pod's name was really free.
+    /// Whether it is certain that no node has run this pod before. That is the case if this leader bound the pod in
+    /// this term, in the cluster's first epoch. No writes are lost in the first epoch, so the pod's name was unused.
     fn is_fresh(&self, pod: &Pod) -> bool {
         let uid = pod.metadata.uid.as_ref();
         self.cluster.is_some_and(|cluster| cluster.epoch == 0)
@@ -90,7 +90,7 @@ impl LeaderState {
         upsert: Vec<WireAssignment>,
         remove: Vec<String>,
     ) {
-        // A node without a session receives everything when it has one.
+        // A node without a session receives all its pods when its session opens.
         if let Some(handle) = self.sessions.get(node) {
             let poll = !upsert.is_empty() && self.has_unique_pods(node);
             handle.session.do_send(Assign {
@@ -130,7 +130,8 @@ async fn submit_one(submit: Recipient<Submit>, request: Request) -> Result<Reply
 }
 
 impl Dispatcher {
-    /// Asks a quorum whether this node leads, for all replies received so far. Only one such check runs at a time.
+    /// Asks a quorum whether this node still leads, so that the waiting replies can be acknowledged. Only one check
+    /// runs at a time.
     fn confirm_leadership(&mut self, ctx: &mut Context<Self>) {
         let Some(leading) = &mut self.leading else {
             return;
@@ -144,11 +145,11 @@ impl Dispatcher {
         let confirmation = async move {
             let timeout_duration = Duration::from_millis(CONFIRM_TIMEOUT_MS);
             let answer = tokio::time::timeout(timeout_duration, read_index).await;
-            let leads = matches!(answer, Ok(Ok(Ok(_))));
+            let is_leader = matches!(answer, Ok(Ok(Ok(_))));
             me.do_send(Confirmed {
                 term,
                 replies,
-                leads,
+                is_leader,
             });
         };
         ctx.spawn(confirmation.into_actor(self));
@@ -177,7 +178,7 @@ impl Handler<NodeReplied> for Dispatcher {
             return;
         };
         if leading.has_unique_pods(&reply.name) {
-            leading.replies.retain(|before| before.name != reply.name);
+            leading.replies.retain(|older| older.name != reply.name);
             leading.replies.push(reply);
             self.confirm_leadership(ctx);
         }
@@ -194,7 +195,7 @@ impl Handler<Confirmed> for Dispatcher {
             return;
         };
         leading.is_confirming = false;
-        if confirmed.leads {
+        if confirmed.is_leader {
             for NodeReplied {
                 name,
                 id,
@@ -206,7 +207,7 @@ impl Handler<Confirmed> for Dispatcher {
                 else {
                     continue;
                 };
-                // Everything in this cache was sent to the node before this message.
+                // All changes in this cache have been sent to the node, so they arrive before the acknowledgement.
                 let sent = leading.cache.revision();
                 if let Some(grant) = leading.leases.grant(&name, &home, sent, now) {
                     let start = grant.start;

@@ -92,7 +92,7 @@ fn put(store: &mut Store, key: &str, value: &'static str) -> Applied {
     apply(store, operation)
 }
 
-fn names(cache: &Cache) -> Vec<&str> {
+fn config_map_names(cache: &Cache) -> Vec<&str> {
     let maps = cache.list::<Partial<ConfigMap>>();
     maps.map(|(key, _)| key.name.as_str()).collect()
 }
@@ -120,10 +120,10 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     for received in [&mut received, &mut other_received] {
         assert!(
             matches!(received.recv().await, Some(ReaderMessage::Grew(2))),
-            "readers get no message before the node leads"
+            "the first message should be `CacheGrew` with both objects"
         );
         let Some(ReaderMessage::Began(cache)) = received.recv().await else {
-            panic!("the cache is small enough to be whole at once");
+            panic!("a small cache should be complete after one batch");
         };
         began.push(cache);
     }
@@ -143,18 +143,19 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     let Some(ReaderMessage::Changed(cache, 1)) = received.recv().await else {
         panic!("expected one change");
     };
-    assert_eq!(names(&cache), ["a", "b", "c"]);
+    assert_eq!(config_map_names(&cache), ["a", "b", "c"]);
     assert!(Arc::ptr_eq(object, cache.get(&key).unwrap()));
-    assert_eq!(names(&began[0]), ["a", "b"], "a clone never changes");
+    assert_eq!(config_map_names(&began[0]), ["a", "b"], "an old cache should not change");
     let Some(ReaderMessage::Changed(cache, 0)) = received.recv().await else {
-        panic!("an unreadable object is not reported as a change");
+        panic!("an unreadable object should not be reported as a change");
     };
-    assert_eq!(names(&cache), ["a", "b", "c"]);
+    assert_eq!(config_map_names(&cache), ["a", "b", "c"]);
     assert_eq!(cache.revision(), store.revision());
     assert!(matches!(received.recv().await, Some(ReaderMessage::Ended)));
 }
 
-/// Raft uses the same thread. Other tasks run between two batches, and the changes that they commit are not missed.
+/// The informer shares its thread with Raft, so other tasks run between two batches. The cache must contain the changes
+/// that these tasks commit.
 #[actix::test]
 async fn a_large_state_is_read_in_pieces_while_it_changes() {
     let mut store = Store::new();
@@ -199,7 +200,7 @@ async fn a_large_state_is_read_in_pieces_while_it_changes() {
 }
 
 #[actix::test]
-async fn a_leader_that_is_deposed_reads_no_further() {
+async fn filling_the_cache_stops_when_leadership_is_lost() {
     let mut store = Store::new();
     for at in 0..1_000 {
         put(

@@ -49,7 +49,7 @@ fn is_bound(pod: &Value) -> bool {
 }
 
 #[actix::test]
-async fn a_hundred_pods_go_evenly_over_three_nodes() {
+async fn a_hundred_pods_are_spread_evenly_over_three_nodes() {
     let leader = leader(&["n1", "n2", "n3"]).await;
     for n in 0..100 {
         add_pod(&leader, &format!("p{n}"), "1m").await;
@@ -99,7 +99,8 @@ async fn an_unschedulable_pod_is_reported_once_and_bound_when_it_fits() {
     assert_eq!(conditions[0]["status"], "True");
 }
 
-/// The pod's binding may have been lost with the majority, and the node that runs it may not have reported it yet.
+/// When the cluster lost its majority, it may have lost the binding of the pod `old`. A node may still run this pod
+/// without having reported it yet.
 #[actix::test]
 async fn unbound_pods_of_a_recovered_epoch_wait_for_the_nodes_reports() {
     let leader = leader(&["n1"]).await;
@@ -131,7 +132,7 @@ async fn refused_bindings_are_tried_again() {
 }
 
 #[actix::test]
-async fn planned_pod_counts_before_its_binding_is_committed() {
+async fn a_planned_pod_uses_capacity_before_its_binding_is_committed() {
     let leader = leader(&["n1"]).await;
     leader.lead(&scheduler(&leader)).await;
     leader.hold_writes(true).await;
@@ -205,7 +206,7 @@ async fn preemption_critical_and_preemption_condition() {
     assert_eq!(pods[0]["metadata"]["name"], "critical");
 }
 
-/// The node has 8 CPUs, and each pod of the class takes 3 more than it asks for.
+/// The node has 8 CPUs. Each pod of the RuntimeClass `heavy` uses 3 CPUs more than it requests.
 #[actix::test]
 async fn runtimeclass_overhead_and_runtimeclass_no_overhead() {
     let leader = leader(&["n1"]).await;

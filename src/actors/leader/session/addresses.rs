@@ -2,7 +2,8 @@
 //! these addresses. Without the check, a worker could make a member's Ingress proxy query the member's own cloud
 //! metadata service and return the response.
 //!
-//! This module does no I/O. Addresses of other machines are allowed, because their owner cannot be verified.
+//! This module does no I/O. A worker may report the address of another machine, because the leader cannot verify which
+//! machine owns an address.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -12,7 +13,7 @@ use kagero_pod_network::Range;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-/// A pod has one address of each family. Every node keeps all of them for NetworkPolicies.
+/// A pod has at most one IPv4 and one IPv6 address. Every node stores all pods' addresses for NetworkPolicies.
 const POD_ADDRESSES_MAX: usize = 2;
 
 /// The addresses of one worker.
@@ -20,7 +21,7 @@ const POD_ADDRESSES_MAX: usize = 2;
 pub(super) struct Addresses {
     /// The address at which the leader reached the worker.
     dialled_ip: Option<IpAddr>,
-    /// The ranges of its own pods.
+    /// The address ranges of the worker's own pods.
     own_ranges: Vec<Range>,
     /// The ranges of all pods.
     all_ranges: Vec<Range>,
@@ -40,14 +41,15 @@ struct PodIp {
     ip: String,
 }
 
-/// The host of `host:port`, unless it is a name.
+/// Returns the IP address in `host:port`. Returns `None` if the host is a DNS name other than `localhost`.
 fn host(address: &str) -> Option<IpAddr> {
     let address = address.replace("localhost:", "127.0.0.1:");
     address.parse::<SocketAddr>().ok().map(|socket| socket.ip())
 }
 
 impl Addresses {
-    /// `address` is `host:port`. `own` and `all` are address ranges, separated by commas.
+    /// `address` is the worker's `host:port`. `own` lists the address ranges of the worker's pods, and `all` lists the
+    /// ranges of all pods. Both lists are separated by commas.
     pub(super) fn new(address: &str, own: Option<&str>, all: Option<&str>) -> Self {
         let ranges = |text: Option<&str>| -> Vec<Range> {
             let texts = text.unwrap_or_default().split(',');
@@ -60,8 +62,8 @@ impl Addresses {
         }
     }
 
-    /// Accepts a worker on a loopback address only if the leader is on loopback too. Otherwise the address proves
-    /// nothing, because a NodePort forwards from loopback to other machines.
+    /// Allows a worker to have a loopback address only if the leader's address is a loopback address too. Otherwise,
+    /// reaching the worker on loopback proves nothing, because a NodePort forwards from loopback to other machines.
     pub(super) fn with_leader(mut self, leader: &str) -> Self {
         let is_leader_local = host(leader).is_some_and(|leader| !is_remote_address(leader));
         self.dialled_ip = self
@@ -80,8 +82,8 @@ impl Addresses {
             || (is_remote_address(address) && !is_in(&self.all_ranges))
     }
 
-    /// Removes the node addresses that are not allowed. Puts the address at which the node was reached first, as an
-    /// honest node does: nodes with the same first address count as one machine, and share local connections.
+    /// Removes the node addresses that are not allowed. Moves the dialled address to the front, where an honest node
+    /// puts it. The order matters: nodes with the same first address count as one machine and share local connections.
     pub(super) fn sanitize_node(&self, addresses: &mut Vec<IpAddr>) {
         addresses.retain(|address| self.is_allowed(*address));
         if let Some(dialled_ip) = self
@@ -94,8 +96,8 @@ impl Addresses {
         }
     }
 
-    /// Removes the pod's addresses from a status, unless all of them are allowed. The rest of the status stays, because
-    /// an honest worker may report a pod from the range that it had before a recovery.
+    /// Removes all IP addresses from a pod's status if any of them is not allowed. The rest of the status is kept,
+    /// because an honest worker may report a pod with an address from the range that the worker had before a recovery.
     pub(super) fn sanitize_pod_status(&self, status: &mut Bytes) {
         let is_allowed =
             |text: &String| text.is_empty() || text.parse().is_ok_and(|ip| self.is_allowed(ip));
@@ -127,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_may_not_have_a_local_address_or_one_of_another_nodes_range() {
+    fn local_addresses_and_addresses_of_other_nodes_pods_are_removed() {
         let addresses = Addresses::new("10.0.0.9:7443", Some("10.42.9.0/24"), Some("10.42.0.0/16"));
         for (address, is_kept) in [
             ("10.42.9.5", true),
@@ -154,7 +156,7 @@ mod tests {
         let on_loopback = Addresses::new("127.0.0.1:7443", None, None);
         assert!(
             on_loopback.is_allowed(IpAddr::from([127_u8, 0, 0, 1])),
-            "a worker that was dialled on loopback may use loopback"
+            "loopback should be allowed for a worker that was dialled on loopback"
         );
     }
 

@@ -35,7 +35,8 @@ pub(super) async fn send_frames(
     }
 }
 
-/// Splits an assignment into frames of about [`PART_BYTES`]. It takes effect as a whole, with the last frame.
+/// Splits an assignment into frames of about [`PART_BYTES`]. The node applies the whole assignment when the last frame
+/// arrives.
 pub(super) fn split_into_frames(
     full: bool,
     maps: Vec<WireMap>,

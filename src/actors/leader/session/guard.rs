@@ -1,5 +1,5 @@
-//! [`Guard`] checks the messages of a worker, because an attacker may control it. A worker may report only on the pods
-//! that it was sent.
+//! [`Guard`] checks the messages of a worker, because an attacker may control the worker. A worker may report only on
+//! the pods that the leader has sent to it.
 //!
 //! Messages of members are not checked: members have the cluster's secret, and could write everything themselves.
 
@@ -20,15 +20,17 @@ use crate::resource::ObjectKey;
 const STATUS_BYTES_MAX: usize = 256 << 10;
 /// The size limit of all pods that a worker reports from an earlier epoch. The leader decodes them all at once.
 const HELD_BYTES_MAX: usize = 16 << 20;
-/// The size limit of pod updates queued for a worker. Beyond it, it is cheaper to send everything again.
+/// The size limit of pod updates queued for a worker. Above the limit, reconnecting and resending all pods is cheaper.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
-/// The length limit of a text in a node's description. Every node has a copy, and Nodes are exempt from the quota.
+/// The length limit of each string in a node's description. The limit is needed because every node stores the Node
+/// objects, and the state quota does not apply to them.
 const TEXT_CHARS_MAX: usize = 1_024;
 /// The maximum number of addresses of a node. It needs one per address family.
 const ADDRESSES_MAX: usize = 4;
 /// The maximum number of containers per pod (regular, init and ephemeral) whose usage or status is kept.
 const CONTAINERS_MAX: usize = 768;
-/// The conditions that `agent/status.rs` writes. Others belong to controllers, and would pile up in the pod.
+/// The pod conditions that `agent/status.rs` writes. A worker may not report other conditions, because those belong to
+/// controllers and would accumulate in the pod's status.
 const CONDITIONS: [&str; 7] = [
     "ContainersReady",
     "DisruptionTarget",
@@ -52,7 +54,7 @@ pub(super) struct Guard {
     is_open: bool,
     /// The total size of the pods that the worker has reported from an earlier epoch.
     held_bytes: usize,
-    /// Bytes of changed pods in each of the last assignments, the oldest first.
+    /// The size of the changed pods in each recent assignment, in bytes. The oldest assignment comes first.
     sent_sizes: VecDeque<usize>,
 }
 
@@ -83,7 +85,8 @@ struct Condition {
     r#type: String,
 }
 
-/// Whether the lists in this status could come from an agent. Planning one with thousands of entries takes 200 ms.
+/// Whether a real agent could have written the lists in this status. A status with thousands of list entries would
+/// cost the leader 200 ms to process.
 fn is_plausible(status: &[u8]) -> bool {
     let Ok(lists) = serde_json::from_slice::<StatusLists>(status) else {
         return false;
@@ -135,7 +138,8 @@ impl Guard {
         }
     }
 
-    /// Seals and remembers the pods that are sent to the worker.
+    /// Remembers the pods that are sent to the worker, and adds a seal to each pod. After a recovery, the seal proves
+    /// that a leader assigned the pod to this worker.
     pub(super) fn record_sent(
         &mut self,
         full: bool,
@@ -158,7 +162,8 @@ impl Guard {
     }
 
     /// Records pod updates that are sent while `queued` messages are waiting. Returns true if too many bytes are
-    /// queued. Each report of a worker is sent back to it as an update, so a slow reader could fill the leader's memory.
+    /// queued. Each report of a worker causes an update for the same worker. So a worker that reports quickly and reads
+    /// slowly could fill the leader's memory.
     pub(super) fn is_behind(&mut self, queued: usize, changed: &[WireAssignment]) -> bool {
         let delivered = self.sent_sizes.len().saturating_sub(queued);
         self.sent_sizes.drain(..delivered);
@@ -194,7 +199,7 @@ impl Guard {
         usage.truncate(self.pods.len());
         self.addresses.sanitize_node(&mut description.addresses);
         description.addresses.truncate(ADDRESSES_MAX);
-        // With a larger quantity the Node is invalid, and no client can cordon it.
+        // A quantity above `i64::MAX` would make the Node invalid, and then no client could cordon the Node.
         for amount in [
             &mut description.memory_bytes,
             &mut description.disk_bytes,
@@ -247,7 +252,7 @@ impl Guard {
         };
         let dropped = received - entry_count(&accepted);
         if dropped > 0 {
-            // A pod may have been taken from the node a moment ago.
+            // This is not always an attack: the leader may have removed the pod from the node a moment ago.
             tracing::info!(
                 node = self.node,
                 dropped,
@@ -355,12 +360,12 @@ mod tests {
         assert_eq!(
             entry_count(&filter("spot-2", &held)),
             0,
-            "the seal is for another node"
+            "a pod that was sealed for another node should be dropped"
         );
     }
 
     #[test]
-    fn a_worker_opens_a_session_once() {
+    fn a_second_opened_message_is_treated_as_alive() {
         let mut guard = guard("spot-1");
         let mut open = || guard.filter(ToLeader::Opened(NodeDescription::default()));
         assert!(matches!(open(), ToLeader::Opened(_)));
@@ -406,13 +411,13 @@ mod tests {
         let mut guard = guard("spot-1");
         assert!(
             (0..100).all(|_| !guard.is_behind(1, &large)),
-            "a worker with a short queue is not behind"
+            "a worker with a short queue should not count as behind"
         );
         assert!((1..100).any(|queued| guard.is_behind(queued, &large)));
     }
 
     #[test]
-    fn a_worker_reports_only_what_an_agent_writes() {
+    fn a_status_that_no_agent_would_write_is_rejected() {
         let is_accepted = |status: serde_json::Value| is_plausible(status.to_string().as_bytes());
         assert!(is_accepted(
             json!({"conditions": [{"type": "Ready"}], "containerStatuses": [{}]})

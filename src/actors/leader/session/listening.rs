@@ -1,5 +1,5 @@
 //! Forwards a node's messages to its session. A worker's messages are rate-limited, because an attacker may control the
-//! worker and the session shares its thread with Raft. `guard.rs` checks their content.
+//! worker, and the session shares its thread with Raft. `guard.rs` checks the content of the messages.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::env::frames::Inbox;
 
 /// The rate limit for a worker's messages. Starting a pod causes about five messages.
 const MESSAGES_PER_SECOND: u32 = 250;
-/// This many bytes of pod data count as one more message. That allows 1 MB per second.
+/// A large message counts as one extra message for every `MESSAGE_BYTES` of pod data. This allows 1 MB per second.
 const MESSAGE_BYTES: usize = 4 << 10;
-/// The size that each list entry counts as, in bytes.
+/// The assumed size of each list entry in a message, in bytes.
 const ENTRY_BYTES: usize = 64;
 
 /// Listens until the connection ends.
@@ -41,7 +41,7 @@ pub(super) async fn listen(
     session.do_send(SessionClosed(reason));
 }
 
-/// The number of messages that this one counts as for the rate limit.
+/// Returns the cost of a message for the rate limit: 1 for a small message, and more for a large message.
 fn weight(message: &ToLeader) -> u32 {
     let bytes: usize = match message {
         ToLeader::Holds(pods) => pods

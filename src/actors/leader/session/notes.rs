@@ -1,5 +1,5 @@
-//! Writes a node's notes about its pods as Events. They are lost if the leader changes at that moment. That is
-//! acceptable, because an Event is only a hint for people.
+//! Writes an Event for each note (a short message about a pod) that a node sends. Notes are lost if the leader changes
+//! at that moment. The loss is acceptable, because an Event is only a hint for people.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -9,7 +9,7 @@ use crate::actors::protocol::node_messages::PodNote;
 use crate::control::{EventSource, Level, event};
 
 impl NodeSession {
-    /// Writes an Event for each note, unless there are too many about its pod.
+    /// Writes an Event for each note. Skips the note if its pod has already had too many Events.
     pub(super) fn write_events(&mut self, notes: Vec<PodNote>) {
         let wall = self.actors.clock.wall();
         let mut events = Vec::new();

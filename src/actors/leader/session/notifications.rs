@@ -11,22 +11,22 @@ use crate::raft::PeerId;
 pub(in crate::actors) struct SessionReady {
     /// The node's name.
     pub(in crate::actors) name: String,
-    /// The node's incarnation.
+    /// The id of the node's current process (its incarnation).
     pub(in crate::actors) id: PeerId,
     /// The pods that the node still has from an earlier epoch.
     pub(in crate::actors) held: Vec<HeldPod>,
 }
 
-/// A node has replied.
+/// A node has sent its description, in reply to a poll or to the opening of the session.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(in crate::actors) struct NodeReplied {
     /// The node's name.
     pub(in crate::actors) name: String,
-    /// The node's incarnation.
+    /// The id of the node's current process (its incarnation).
     pub(in crate::actors) id: PeerId,
-    /// The machine's boot id and the node's address. Only a process with the same boot id and address can see the
-    /// containers that still run there.
+    /// The machine's boot id and the node's address. A restarted process can find the containers of the previous
+    /// process only if both processes have the same `home`.
     pub(in crate::actors) home: String,
     /// The sequence number that the node gave the reply.
     pub(in crate::actors) number: u64,

@@ -1,8 +1,8 @@
-//! Detects that the stored Ready condition is not the one that this session wrote, and writes it again.
+//! Repairs a Node's Ready condition if the stored value differs from the value that this session wrote.
 //!
-//! Another writer may overwrite it: the session with the node's previous process, which was about to mark the node as
-//! silent, or any client that may write Nodes. Without this check, a node whose description does not change would stay
-//! not ready forever.
+//! Another writer may overwrite the condition. For example, the session with the node's previous process may still mark
+//! the node as silent, or a client may edit the Node. Without this repair, a node whose description does not change
+//! would stay not ready forever.
 
 use actix::prelude::*;
 
@@ -10,9 +10,9 @@ use super::NodeSession;
 
 /// Whether the node is ready.
 pub(super) struct Readiness {
-    /// As this session last wrote it.
+    /// The value that this session last wrote.
     pub(super) written: bool,
-    /// As this leader last saw it in the store.
+    /// The value that this leader last saw in the store.
     pub(super) stored: bool,
 }
 
@@ -22,8 +22,8 @@ pub(super) struct Readiness {
 pub(crate) struct Stored(pub(crate) bool);
 
 impl NodeSession {
-    /// Adopts the stored condition, unless a write is still pending. If it differs from the one that this session
-    /// wrote, the node's next description is written again.
+    /// If the stored condition differs from the written condition, makes the session write the node's next description
+    /// even if the description is unchanged. Does nothing while a write is pending.
     pub(super) fn compare_with_store(&mut self) {
         let is_idle = !self.is_writing && self.status.is_none();
         if is_idle && self.ready.written != self.ready.stored {

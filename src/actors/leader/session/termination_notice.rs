@@ -1,6 +1,6 @@
-//! Records in a node's Node object that its machine will be terminated, when the node reports that.
+//! When a node reports that its machine will be terminated, this module records the deadline in the Node object.
 //!
-//! Controllers and the membership keeper read it there, and act on it.
+//! The controllers and the membership keeper read the deadline from the Node object.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use crate::actors::protocol::registration::announce;
 use crate::resource::Request;
 use crate::resource::cache::nodes::TerminationNotice;
 
-/// A deadline that differs from the written one by less than this counts as the same, because messages take time.
+/// Two deadlines count as equal if they differ by less than this tolerance, because message delays shift a deadline.
 const DEADLINE_TOLERANCE: SignedDuration = SignedDuration::from_secs(5);
 
 impl NodeSession {
-    /// The node reports that its machine will be terminated in this many milliseconds; `None` withdraws the
-    /// announcement.
+    /// Handles a node's report that its machine will be terminated in `in_ms` milliseconds. `None` means that the
+    /// termination was cancelled.
     pub(super) fn on_notice(&mut self, in_ms: Option<u64>, ctx: &mut Context<Self>) {
         let now = self.actors.clock.wall();
         let deadline_after = |ms| now.checked_add(Duration::from_millis(ms));

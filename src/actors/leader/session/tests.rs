@@ -63,7 +63,7 @@ fn target() -> Target {
     }
 }
 
-/// A session with a node that does not exist yet, and the listener at that node's address.
+/// Starts a session. Also returns a listener at the node's address, with which the test acts as the node.
 async fn session(leader: &Handle) -> (Addr<NodeSession>, Box<dyn Listener>) {
     session_with(leader, target()).await
 }
@@ -110,7 +110,7 @@ fn pod(uid: usize, bytes: usize) -> WireAssignment {
 }
 
 #[actix::test]
-async fn a_connection_without_answers_is_given_up_before_the_node_counts_as_silent() {
+async fn an_unresponsive_connection_is_replaced_before_the_node_counts_as_silent() {
     tokio::time::pause();
     let leader = Handle::start();
     let (_session, mut listener) = session(&leader).await;
@@ -205,7 +205,7 @@ fn description(problem: Option<&str>) -> NodeDescription {
 }
 
 #[actix::test]
-async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
+async fn pods_become_ready_again_when_their_node_becomes_ready_again() {
     let leader = Handle::start();
     let metadata = json!({"name": "default"});
     leader
@@ -253,7 +253,7 @@ async fn a_node_that_was_not_ready_for_a_moment_has_its_pods_ready_again() {
     leader
         .wait_for("pods/", 1, has_condition("Ready", "True"))
         .await;
-    // The engine hangs for a moment. The session goes on, and the pod's agent sees nothing to report.
+    // The container runtime hangs for a moment. The session stays open, and the node sends no new pod report.
     send(&node, ToLeader::Alive(description(Some("no answer")))).await;
     leader
         .wait_for("pods/", 1, has_condition("Ready", "False"))
@@ -334,7 +334,7 @@ fn a_small_or_empty_assignment_is_one_assign_frame() {
     assert!(matches!(&none[..], [ToNode::Assign { full: true, .. }]));
 }
 
-/// A frame that is too large is never sent, and the assignment after it would then be incomplete.
+/// A frame that is too large is never sent, so the node would receive an incomplete assignment.
 #[test]
 fn deleted_maps_count_towards_the_frame_size() {
     let deleted_map = |n| WireMap {

@@ -1,8 +1,9 @@
-//! Finds the API addresses and peer addresses of the replicas, for a node that has no replica.
+//! Finds the API addresses and peer addresses of the replicas (the nodes that hold a copy of the cluster's state), for
+//! a node that is not a replica.
 //!
-//! The leader knows all replicas. So this node asks the leader of its last session and all seeds, and then the leaders
-//! that they name. Asking only the seeds is not enough, because each may be a worker by now or may be gone. The result
-//! is not cached.
+//! The leader knows all replicas. So this node asks the leader of its last session and all seeds. Then it asks any
+//! leader that is named in their answers. Asking only the seeds is not enough, because the seeds may have become
+//! workers or may be gone. The result is not cached.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +15,7 @@ use super::super::formation::ask_identity;
 use super::Joiner;
 use crate::actors::protocol::wire::Identity;
 
-/// Returns the replicas' API addresses: the first list that a node sends, without this node's own address.
+/// Returns the replicas' API addresses, taken from the first node that knows any. This node's own address is left out.
 #[derive(Message)]
 #[rtype(result = "Vec<String>")]
 pub struct FindApis;
@@ -47,7 +48,7 @@ impl Handler<FindReplicas> for Joiner {
 }
 
 impl Joiner {
-    /// The first answer that names replicas.
+    /// Returns the identity of the first node whose answer lists replicas.
     fn find_replicas(&self) -> impl Future<Output = Option<Identity>> + use<> {
         let (rpc_client, own_api) = (
             self.rpc_client.clone(),
@@ -68,7 +69,7 @@ impl Joiner {
             let mut queried = known;
             while let Some(answer) = answers.next().await {
                 let Some(mut identity) = answer else { continue };
-                // This address would lead back to this node: by default the API has the same address on every machine.
+                // Skip this node's own API address. By default all machines use the same one, which leads back here.
                 identity.apis.retain(|api| *api != own_api);
                 if identity.id != own && !identity.apis.is_empty() {
                     return Some(identity);

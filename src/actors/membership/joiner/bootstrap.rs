@@ -1,6 +1,7 @@
-//! Bootstraps a cluster, either of this node alone or of all seeds. The latter needs a majority of the new voters.
+//! Bootstraps a cluster, either of this node alone or of all seeds. A cluster of all seeds starts only when a majority
+//! of its voters has accepted it.
 //!
-//! `joiner.rs` decides when to do it.
+//! `joiner.rs` decides when to bootstrap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,13 +24,13 @@ pub(super) struct BootstrapEnded {
     pub(super) configuration: Configuration,
     /// The nodes that belong to the cluster now, this one included.
     pub(super) accepted: BTreeSet<PeerId>,
-    /// Whether a seed knows of a living cluster.
+    /// Whether a seed refused because it knows of a running cluster.
     pub(super) vetoed: bool,
 }
 
 impl Joiner {
-    /// Bootstraps a cluster of these seeds, or (`None`) of this node alone. If there is an archive, the state comes
-    /// from it.
+    /// Bootstraps a cluster of these seeds. If `seeds` is `None`, the cluster consists of this node alone. If there is
+    /// an archive, the initial state comes from the archive.
     pub(super) fn begin_bootstrap(
         &mut self,
         seeds: Option<&BTreeMap<String, Identity>>,
@@ -76,7 +77,7 @@ impl Joiner {
     ) {
         let attempt = self.bootstrap.clone();
         let (cluster, configuration) = attempt.unwrap_or_else(|| {
-            // A worker at a seed's address may claim a voter's id. If two seeds have the same id, the later entry wins.
+            // A worker at a seed's address may report a voter's id. Sort the voters last, so that their entries win.
             let mut seeds: Vec<_> = identities.values().collect();
             seeds.sort_by_key(|identity| identity.contact.may_vote);
             let seeds = seeds
@@ -124,9 +125,9 @@ impl Joiner {
         ask_to_form(rpc_client, others, cluster, configuration.clone())
     }
 
-    /// Forwards the request for a new cluster to the other seeds until a leader connects, because the bootstrapping
-    /// seed may die before it has reached them all. Every node forwards the same configuration, and an incarnation
-    /// starts with it at most once, so no second cluster can result.
+    /// Forwards the request for a new cluster to the other seeds until a leader connects. The bootstrapping seed may
+    /// die before it has reached all seeds. Forwarding cannot create a second cluster, because every node forwards the
+    /// same configuration, and a process starts Raft with that configuration at most once.
     pub(super) fn forward_bootstrap(
         &mut self,
         identities: &BTreeMap<String, Identity>,
@@ -145,8 +146,8 @@ impl Joiner {
         self.exit_if_no_leader_is_possible(identities, &configuration);
     }
 
-    /// Exits if a majority of the first voters was replaced before a leader connected, because then no leader can ever
-    /// be elected. Exiting is safe, because this process's promises matter only to that cluster.
+    /// Exits if a majority of the initial voters has restarted or left before a leader connected, because then no
+    /// leader can ever be elected. Exiting is safe, because this process has voted only in the cluster that has failed.
     pub(super) fn exit_if_no_leader_is_possible(
         &self,
         identities: &BTreeMap<String, Identity>,
@@ -195,8 +196,8 @@ impl Handler<BootstrapEnded> for Joiner {
             self.leader_contact = Some((String::new(), Instant::now()));
             return;
         }
-        // With fewer than a majority the cluster could never elect a leader, so the seeds are asked again. No other
-        // node can bootstrap it either, and the seeds that accepted already belong to it and wait for it.
+        // Without a majority, the cluster could not elect a leader, so the next round asks the seeds again. No other
+        // node can finish the bootstrap. The seeds that have accepted stay in the new cluster and wait for the rest.
         let voters = configuration.voters.intersection(&accepted).count();
         if self.cluster().is_none() && voters >= majority(&configuration) {
             tracing::info!(cluster = %format_args!("{:016x}", cluster.id), voters, "bootstrapped a new cluster");

@@ -34,7 +34,7 @@ pub(super) enum NotAdmitted {
 }
 
 impl Joiner {
-    /// Asks for admission. The asked node forwards the request to the leader.
+    /// Asks the node at `address` for admission. That node forwards the request to the leader.
     pub(super) fn join(
         &mut self,
         address: String,
@@ -46,8 +46,8 @@ impl Joiner {
             pod_gateway: self.gateway.borrow().map(|gateway| gateway.address),
             ..self.introduction.contact.clone()
         };
-        // Another epoch may have started from a state older than this process's admission. In that epoch, the process
-        // that has the name may be an earlier one.
+        // In another epoch, ask as a new process. That epoch may have started from a state in which this process was
+        // not admitted yet, so an earlier process may still have the node's name there.
         let again = self.registered && target == self.cluster();
         let (rpc_client, me) = (self.rpc_client.clone(), ctx.address());
         let joining = async move {

@@ -1,20 +1,22 @@
-//! Records when a leader last connected to this node. A node that a leader contacts must not bootstrap another cluster.
+//! Records when a leader last connected to this node. After contact from a leader, this node must not bootstrap a new
+//! cluster.
 
 use actix::prelude::*;
 use tokio::time::Instant;
 
 use super::Joiner;
 
-/// A session with the leader at this peer address ("" if unknown) has opened. `None` means that the session closed.
+/// A session with a leader has opened or closed. `Some` holds the leader's peer address ("" if unknown), and `None`
+/// means that the session has closed.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct SessionChanged(pub Option<String>);
 
-/// A leader tried to reach an earlier incarnation of this node, so its cluster is alive.
+/// A leader tried to reach an earlier process of this node, so the leader's cluster is alive.
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct FoundByLeader {
-    /// The leader's peer address, "" if it did not send it.
+    /// The leader's peer address, or "" if the leader did not send an address.
     pub leader: String,
 }
 

@@ -1,12 +1,13 @@
 //! Bootstraps a cluster from the archive: the joiner loads the newest snapshot, asks all nodes again, claims the next
 //! epoch, and starts that epoch with the snapshot. `restore_plan.rs` decides which nodes are asked.
 //!
-//! The claim makes this safe. Only one process can create it, so only one of two bootstraps wins, even if they cannot
-//! see each other (different seeds, or a partitioned network).
+//! A *claim* is an object in the archive that gives an epoch to one process. Only one process can create the claim. So
+//! if two nodes bootstrap at once, only one wins, even if the nodes cannot see each other (because they have different
+//! seeds, or the network is partitioned).
 //!
 //! A process starts the epoch as soon as it learns that it has the claim, unless a leader has connected in the
-//! meantime. In that case the claim is void. Other nodes can verify that by asking this node once it has joined that
-//! leader's cluster (`archive/claim.rs`).
+//! meantime. In that case the claim is void, and the process joins the leader's cluster. Other nodes can then ask the
+//! process, to verify that the claim is void (`archive/claim.rs`).
 //!
 //! If the object store responds slowly, other nodes may see the claim tens of seconds before this process does. Until
 //! then this node reports that it is bootstrapping, and any node that wants to claim the next epoch waits.
@@ -29,8 +30,8 @@ use crate::raft::ClusterId;
 /// The delay before retrying the archive after a failure. It is more than a second, because two claims of one process
 /// are distinguished by their time in seconds (`restore_plan.rs`).
 const RETRY_DELAY_MS: u64 = 2_000;
-/// A loaded state that could not be used for this long, because a seed stopped answering or another cluster is alive,
-/// is dropped to free its memory. Until then it is not loaded again.
+/// How long a loaded snapshot is kept if it cannot be used yet, for example because a seed stopped answering or another
+/// cluster is alive. After this time, the snapshot is dropped and loaded again when needed.
 const LOADED_TTL_MS: u64 = 60_000;
 
 /// What a joiner needs to restore a cluster from the archive.
@@ -38,15 +39,15 @@ pub struct Restoring {
     archive: Archive,
     peer: Recipient<StartEpoch>,
     clock: Rc<dyn Clock>,
-    /// The loaded state, and when it was loaded. `None` while it is being checked, and once this node belongs to a
-    /// cluster.
+    /// The loaded snapshot, and when it was loaded. `None` while the other nodes are being asked, and once this node
+    /// belongs to a cluster.
     loaded: Option<(LoadedArchive, Instant)>,
-    /// Whether a claim is in progress. Other nodes must know this, or they could consider the claim void.
+    /// Whether a claim is in progress. Other nodes are told this, so that they do not treat the claim as void.
     is_claiming: bool,
     /// The archive is not asked again before this time.
     retry_at: Option<Instant>,
     /// Whether this process must not bootstrap a cluster any more.
-    is_barred: bool,
+    must_not_bootstrap: bool,
     /// The last logged error, so that it is not logged every time.
     last_error: String,
 }
@@ -56,7 +57,7 @@ pub struct Restoring {
 #[rtype(result = "()")]
 struct LoadEnded(Result<LoadedArchive, RestorePlanError>);
 
-/// All nodes were asked.
+/// The survey has finished: the seeds and the nodes in the archive were asked whether a cluster still exists.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Surveyed {
@@ -69,7 +70,7 @@ struct Surveyed {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Claimed {
-    begin: Result<NewEpoch, RestorePlanError>,
+    new_epoch: Result<NewEpoch, RestorePlanError>,
     seeds: BTreeMap<String, Identity>,
 }
 
@@ -83,7 +84,7 @@ impl Restoring {
             loaded: None,
             is_claiming: false,
             retry_at: None,
-            is_barred: false,
+            must_not_bootstrap: false,
             last_error: String::new(),
         }
     }
@@ -94,15 +95,15 @@ impl Restoring {
     }
 
     fn may_read_archive(&self) -> bool {
-        !self.is_barred
+        !self.must_not_bootstrap
             && self
                 .retry_at
                 .is_none_or(|retry_at| Instant::now() >= retry_at)
     }
 
     fn on_failure(&mut self, error: &RestorePlanError, init: bool) {
-        // A node with `--init` does not check whether the other cluster is alive, so it must not continue.
-        self.is_barred = init && matches!(error, RestorePlanError::Lost { .. });
+        // Another node has won the claim. With `--init`, a retry would not check whether that node's cluster is alive.
+        self.must_not_bootstrap = init && matches!(error, RestorePlanError::ClaimLost { .. });
         self.retry_at = Some(Instant::now() + Duration::from_millis(RETRY_DELAY_MS));
         let message = error.to_string();
         if self.last_error != message {
@@ -120,7 +121,7 @@ impl Joiner {
         self
     }
 
-    /// Reads the state with which the new cluster begins, and then begins it. Returns false if there is no archive.
+    /// Takes the next step towards starting a cluster from the archive. Returns false if there is no archive.
     pub(super) fn begin_from_archive(&mut self, ctx: &mut Context<Self>) -> bool {
         let Some(restoring) = &mut self.restoring else {
             return false;
@@ -186,8 +187,8 @@ impl Joiner {
         }
         let me = ctx.address();
         let claiming = async move {
-            let begin = planner.claim(loaded, &seeds).await;
-            me.do_send(Claimed { begin, seeds });
+            let new_epoch = planner.claim(loaded, &seeds).await;
+            me.do_send(Claimed { new_epoch, seeds });
         };
         ctx.spawn(claiming.into_actor(self));
     }
@@ -288,21 +289,21 @@ impl Handler<Surveyed> for Joiner {
 impl Handler<Claimed> for Joiner {
     type Result = ();
 
-    fn handle(&mut self, Claimed { begin, seeds }: Claimed, ctx: &mut Self::Context) {
+    fn handle(&mut self, Claimed { new_epoch, seeds }: Claimed, ctx: &mut Self::Context) {
         self.busy = false;
-        // Begin now or never: an attempt whose outcome is unknown is not resumed later.
+        // The epoch starts now or never. If the outcome of the claim is unknown, the attempt is not resumed later.
         if let Some(restoring) = &mut self.restoring {
             restoring.is_claiming = false;
         }
-        let begin = match begin {
-            Ok(begin) => begin,
+        let new_epoch = match new_epoch {
+            Ok(new_epoch) => new_epoch,
             Err(error) => return self.on_plan_error(&error),
         };
         if self.cluster().is_some() || self.calling_leader().is_some() {
             tracing::warn!("gave up a claimed epoch: there is a living cluster");
             return;
         }
-        match begin {
+        match new_epoch {
             NewEpoch::Later(start_epoch) => self.start_epoch(*start_epoch),
             NewEpoch::First(cluster) => self.bootstrap_first_epoch(cluster, &seeds, ctx),
         }

@@ -1,9 +1,9 @@
 //! [`RestorePlanner`] does the slow steps of a restore outside of the joiner's actor. It loads the newest snapshot,
 //! asks the nodes that the archive lists, and claims an epoch.
 //!
-//! Loading may take minutes, so it comes first. Then the planner asks the nodes that may hold a newer state, the seeds
-//! last. The claim is the last step, so that few claims become void. If the archive does not answer or cannot be read,
-//! the planner fails instead of beginning with an empty state: nothing is lost by waiting.
+//! Loading may take minutes, so it comes first. Then the planner asks the nodes that may hold a newer state, and after
+//! them the seeds. Claiming (reserving the epoch in the archive) comes last, so that few claims stay unused. If the
+//! archive cannot be read, the planner fails instead of starting with an empty state, because waiting loses no data.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -28,7 +28,7 @@ use crate::raft::{BOOTSTRAP_INDEX, BOOTSTRAP_TERM, ClusterId};
 use crate::resource::request::time;
 use crate::store::Store;
 
-/// What a cluster begins with.
+/// The epoch that this node starts after a successful claim.
 #[derive(Debug)]
 pub(super) enum NewEpoch {
     /// Epoch 0, because the archive is empty.
@@ -52,18 +52,18 @@ pub(super) enum RestorePlanError {
         "no cluster is formed: {node} still holds the archived cluster's state, perhaps a later one; run \
          `kagero recover` to continue from there, or stop that node's process to give its state up"
     )]
-    Lives { node: String },
+    SurvivorFound { node: String },
     #[error(
         "no cluster is formed: {node} claimed epoch {epoch} at the same time; if it is gone for good, start \
          this node again"
     )]
-    Lost { node: String, epoch: u64 },
+    ClaimLost { node: String, epoch: u64 },
 }
 
 /// What the archive contained before this node claimed anything.
 #[derive(Debug)]
 pub(super) struct LoadedArchive {
-    /// The latest claim, void or not.
+    /// The latest claim, even if it is void (its epoch never started).
     latest: Option<Claim>,
     /// The newest snapshot's name, even if that snapshot could not be read.
     newest: Option<Name>,
@@ -80,7 +80,7 @@ impl LoadedArchive {
     }
 }
 
-/// What is needed to ask the archive and other nodes.
+/// Reads the archive, asks other nodes, and claims an epoch.
 pub(super) struct RestorePlanner {
     pub(super) archive: Archive,
     pub(super) clock: Rc<dyn Clock>,
@@ -116,8 +116,8 @@ impl RestorePlanner {
         })
     }
 
-    /// Checks that the archive has not changed since it was loaded, and that no node named there still has a newer
-    /// state. Then asks the seeds once more, and returns their identities.
+    /// Checks that the archive has not changed since it was loaded, and that no node listed in the archive still has a
+    /// newer state. Then asks the seeds once more, and returns their identities.
     pub(super) async fn survey(
         &self,
         loaded: &LoadedArchive,
@@ -136,7 +136,7 @@ impl RestorePlanner {
             nodes.extend(node_list.into_iter().flat_map(|node_list| node_list.nodes));
             let (rpc_client, own) = (&self.rpc_client, self.introduction.id);
             if let Some(node) = find_survivor(rpc_client, own, cluster.id, nodes).await {
-                return Err(RestorePlanError::Lives { node });
+                return Err(RestorePlanError::SurvivorFound { node });
             }
         }
         let seeds = &self.introduction.seeds;
@@ -149,23 +149,23 @@ impl RestorePlanner {
             .collect())
     }
 
-    /// Claims the next epoch, and returns what it begins with.
+    /// Claims the next epoch, and returns the initial state of that epoch.
     pub(super) async fn claim(
         mut self,
         loaded: LoadedArchive,
         seeds: &BTreeMap<String, Identity>,
     ) -> Result<NewEpoch, RestorePlanError> {
         let claim = self.next_claim(&loaded, seeds);
-        let holder = self.archive.claim(&claim).await?;
-        if holder.claimant == claim.claimant && holder != claim {
-            // This claim is from an earlier attempt, which was abandoned before the store created it. Other nodes may
-            // have seen the claim, found this node idle, and claimed the next epoch.
+        let stored_claim = self.archive.claim(&claim).await?;
+        if stored_claim.claimant == claim.claimant && stored_claim != claim {
+            // The stored claim is from an earlier attempt of this process, which gave up before the archive stored
+            // the claim. Other nodes may have seen the claim, found this node idle, and claimed the next epoch.
             return Err(RestorePlanError::Changed);
         }
-        if holder.claimant != claim.claimant {
-            return Err(RestorePlanError::Lost {
-                node: holder.node,
-                epoch: holder.epoch,
+        if stored_claim.claimant != claim.claimant {
+            return Err(RestorePlanError::ClaimLost {
+                node: stored_claim.node,
+                epoch: stored_claim.epoch,
             });
         }
         tracing::info!(claim.epoch, "claimed an epoch");
@@ -189,7 +189,7 @@ impl RestorePlanner {
         let introduction = &self.introduction;
         let contact = &introduction.contact;
         let mut seeds: std::collections::BTreeSet<_> = introduction.seeds.iter().cloned().collect();
-        // A later claimant must ask this node too. If this node is a seed, its seed address is in the list already.
+        // A node that claims a later epoch must ask this node too. So add this node's address, unless it is a seed.
         if !identities
             .values()
             .any(|identity| identity.id == introduction.id)
@@ -270,7 +270,7 @@ mod tests {
         }
     }
 
-    /// The store creates the claim long after the attempt was given up.
+    /// The object store creates the claim long after the node has abandoned the attempt.
     #[actix::test]
     async fn the_claim_of_an_abandoned_attempt_starts_no_epoch() {
         let bucket = MemoryObjectStore::default();

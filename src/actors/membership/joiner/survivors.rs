@@ -1,9 +1,9 @@
-//! Checks that no node still has the cluster's state, before the cluster is restored from the archive. It asks the
-//! nodes listed in the snapshot and in the newest node list.
+//! Before the cluster is restored from the archive, checks that no node still has the cluster's state. The check asks
+//! the nodes that are listed in the snapshot or in the archive's newest node list.
 //!
-//! A node that still has the cluster's log, or is in contact with its leader, is a *survivor*. It may know writes that
-//! are not in the snapshot, so `kagero recover` must be used instead, which takes survivors into account. A node that
-//! does not respond counts as dead, because machines that are gone cannot respond.
+//! A node that still has the cluster's log, or is in contact with the cluster's leader, is a *survivor*. A survivor may
+//! have writes that are not in the snapshot. In that case the operator must run `kagero recover`, which keeps those
+//! writes. A node that does not respond counts as dead, because machines that are gone cannot respond.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::actors::protocol::client::{RpcClient, RpcRequest};
 use crate::actors::protocol::wire::{Answer, Call};
 use crate::raft::PeerId;
 
-/// Timeout for one node's answer. A connection to a machine that is gone takes as long.
+/// The timeout for one node's answer. A request to a machine that is gone uses up the whole timeout.
 const REQUEST_TIMEOUT_MS: u64 = 2_000;
 /// The number of nodes asked concurrently. Asking 5,000 nodes that are gone takes 40 s.
 const CONCURRENT_REQUESTS_MAX: usize = 250;

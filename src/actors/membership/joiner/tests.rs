@@ -38,7 +38,7 @@ fn joiner_on(wires: &Wires, me: u16) -> Joiner {
     Joiner::new(introduction, rpc_client, silent_peer().recipient(), entropy)
 }
 
-/// Answers of seeds: number, incarnation, cluster, whether it knows a leader.
+/// Builds the seeds' answers. Each tuple is (seed number, process id, cluster id, whether the seed knows a leader).
 fn answers(identities: &[(u16, u64, Option<u64>, bool)]) -> BTreeMap<String, Identity> {
     let identity = |&(seed, id, cluster_id, has_leader): &(u16, u64, Option<u64>, bool)| {
         let contact = contact(seed);
@@ -72,7 +72,7 @@ fn join_at(seed: u16) -> Action {
 }
 
 #[actix::test]
-async fn decisions_of_a_seed_without_a_cluster() {
+async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
     let (ours, others) = (Some(OURS), Some(OTHERS));
     let all_empty = answers(&[
         (1, 1, None, false),
@@ -119,7 +119,7 @@ async fn decisions_of_a_seed_without_a_cluster() {
             join_at(3),
         ),
         (
-            "a cluster ends an attempt",
+            "an attempt is abandoned if another cluster exists",
             1,
             true,
             &other_cluster,
@@ -134,14 +134,14 @@ async fn decisions_of_a_seed_without_a_cluster() {
             Action::Bootstrap,
         ),
         (
-            "a seed restarted",
+            "an attempt starts again after a seed has restarted",
             1,
             true,
             &replaced,
             Action::RestartBootstrap,
         ),
         (
-            "another seed had accepted",
+            "an attempt goes on if another seed has accepted it",
             1,
             true,
             &accepted,
@@ -155,7 +155,7 @@ async fn decisions_of_a_seed_without_a_cluster() {
     }
 }
 
-/// Their cluster would treat each of the two processes as a restart of the other.
+/// A cluster of these seeds would treat each of the two processes as a restart of the other process.
 #[actix::test]
 async fn seeds_with_the_same_name_log_an_error_and_do_not_bootstrap() {
     let empty = |seed: u16, id| (seed, id, None, false);
@@ -197,7 +197,7 @@ async fn a_member_asks_only_its_own_cluster_for_admission() {
     assert_eq!(
         joiner.next_action(&foreign),
         join_at(1),
-        "the node asks itself"
+        "the node should ask itself"
     );
     let both = answers(&[(2, 2, Some(OTHERS), true), (3, 3, Some(OURS), false)]);
     assert_eq!(joiner.next_action(&both), join_at(3));
@@ -212,13 +212,13 @@ async fn the_latest_epoch_is_joined_even_if_an_earlier_one_has_a_leader() {
     assert_eq!(
         joiner.next_action(&identities),
         join_at(3),
-        "without a cluster"
+        "a node without a cluster should join the latest epoch"
     );
     joiner.cluster.send_replace(Some(cluster(OURS)));
     assert_eq!(
         joiner.next_action(&identities),
         join_at(3),
-        "in the epoch before"
+        "a node of an earlier epoch should join the latest epoch"
     );
 }
 
@@ -243,7 +243,7 @@ async fn a_later_epoch_is_adopted_and_an_earlier_one_is_not() {
 
 /// By default every machine's API has the same address, which leads back to the asking node.
 #[actix::test]
-async fn a_client_is_never_passed_on_to_the_node_itself() {
+async fn find_apis_never_returns_the_nodes_own_address() {
     let own = contact(1).api;
     let cases = [
         (vec![own.clone()], vec![own.clone()], vec![]),
@@ -291,7 +291,7 @@ async fn the_leader_provides_the_api_addresses() {
     assert_eq!(
         joiner.send(FindApis).await.unwrap(),
         ["c"],
-        "found through the last session"
+        "the leader should be found through the last session"
     );
     let wires = Wires::default();
     let joiner = joiner_on(&wires, 1).start();
@@ -309,7 +309,7 @@ async fn the_leader_provides_the_api_addresses() {
     assert_eq!(
         joiner.send(FindApis).await.unwrap(),
         ["c"],
-        "found through a seed"
+        "the leader should be found through a seed"
     );
 }
 
@@ -369,7 +369,7 @@ async fn a_bootstrapping_seed_accepts_no_other_new_cluster() {
 }
 
 #[actix::test]
-async fn no_node_bootstraps_after_a_leader_called() {
+async fn no_node_bootstraps_after_a_leader_has_contacted_it() {
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
     let all_empty = answers(&[empty(1), empty(2), empty(3)]);
     let mut joiner = joiner(1);
@@ -381,7 +381,7 @@ async fn no_node_bootstraps_after_a_leader_called() {
     assert_eq!(
         joiner.next_action(&all_empty),
         Action::Wait,
-        "--init waits too"
+        "a node with --init should wait too"
     );
     joiner.introduction.init = false;
     let with_leader = answers(&[empty(1), empty(2), empty(3), (4, 4, Some(OTHERS), true)]);
@@ -391,9 +391,9 @@ async fn no_node_bootstraps_after_a_leader_called() {
     assert_eq!(joiner.next_action(&all_empty), Action::Bootstrap);
 }
 
-/// The node looked idle to others, but had claimed the epoch that it then began.
+/// Regression test: a node looked idle to the other nodes, although it had claimed an epoch and later started it.
 #[actix::test]
-async fn no_node_bootstraps_while_another_is_about_to() {
+async fn no_node_bootstraps_while_another_node_prepares_a_bootstrap() {
     tokio::time::pause();
     let empty = |seed: u16| (seed, u64::from(seed), None, false);
     let mut identities = answers(&[empty(1), empty(2), empty(3)]);
@@ -405,39 +405,39 @@ async fn no_node_bootstraps_while_another_is_about_to() {
     assert_eq!(
         joiner.next_action(&identities),
         Action::Wait,
-        "--init waits too"
+        "a node with --init should wait too"
     );
     tokio::time::advance(Duration::from_millis(INIT_YIELD_MS)).await;
     assert_eq!(
         joiner.next_action(&identities),
         Action::BootstrapAlone,
-        "--init yields only for a limited time"
+        "a node with --init should wait only for a limited time"
     );
     joiner.introduction.init = false;
     joiner.bootstrap = Some(attempt());
     assert_eq!(
         joiner.next_action(&identities),
         Action::Bootstrap,
-        "a node continues its own attempt"
+        "a node should continue its own attempt"
     );
     identities.get_mut(&contact(2).address).unwrap().id = PeerId(22);
     assert_eq!(
         joiner.next_action(&identities),
         Action::Yield,
-        "an outdated attempt is abandoned"
+        "an outdated attempt should be abandoned"
     );
     identities.get_mut(&contact(3).address).unwrap().bootstraps = false;
     identities.get_mut(&contact(1).address).unwrap().bootstraps = true;
     assert_eq!(
         joiner.next_action(&identities),
         Action::RestartBootstrap,
-        "a node does not yield to itself"
+        "a node should not yield to itself"
     );
     let state = joiner.start().send(GetJoinState).await.unwrap();
-    assert!(state.bootstraps, "the node reports that it bootstraps");
+    assert!(state.bootstraps, "the node should report its bootstrap");
 }
 
-/// The old cluster's leader reached one seed in time, but not the bootstrapping one.
+/// The old cluster's leader has reached seed 2 in time, but has not reached seed 1, which bootstraps.
 #[actix::test]
 async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::pause();
@@ -450,7 +450,7 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     assert_eq!(
         bootstrapper.next_action(&identities),
         Action::Wait,
-        "an attempt in progress waits too"
+        "a node that has begun an attempt should wait too"
     );
 
     let called = joiner(2).start();
@@ -468,12 +468,13 @@ async fn a_seed_that_a_leader_contacted_refuses_a_new_cluster() {
     tokio::time::sleep(Duration::from_millis(LEADER_CONTACT_TTL_MS)).await;
     assert!(
         !called.send(GetJoinState).await.unwrap().called,
-        "the leader's contact expires"
+        "the leader's contact should have expired"
     );
     assert!(called.send(form()).await.unwrap().is_ok());
 }
 
-/// One seed accepts while a leader contacts another one. That is a majority, but a cluster already exists.
+/// Seed 3 accepts the new cluster, while a leader contacts seed 2. Seeds 1 and 3 are a majority, but they must not
+/// start, because a cluster already exists.
 #[actix::test]
 async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     tokio::time::pause();
@@ -499,7 +500,7 @@ async fn a_bootstrap_is_abandoned_when_a_seed_knows_a_living_cluster() {
     assert_eq!(*known.borrow(), Some(cluster));
 }
 
-/// No later answer can help, because only a new incarnation can join another cluster.
+/// Waiting cannot help, because only a new process can join another cluster.
 #[actix::test]
 async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let exits = |identities: &[(u16, u64, Option<u64>, bool)]| {
@@ -513,12 +514,12 @@ async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let own = (1, 1, Some(OURS), false);
     let (alive, replaced) = ((2, 2, Some(OURS), false), (2, 22, None, false));
     let elsewhere = (3, 3, Some(OTHERS), true);
-    assert!(!exits(&[own, alive, elsewhere]), "two of three can elect");
+    assert!(!exits(&[own, alive, elsewhere]), "two voters can elect a leader");
     assert!(!exits(&[own, replaced]), "the silent seed may still vote");
     assert!(exits(&[own, replaced, elsewhere]));
 }
 
-/// The node promised epoch 3 when the winner of epoch 2 was about to begin.
+/// The node has promised to join epoch 3, and then learns that epoch 2 has started. It may not join the older epoch.
 #[actix::test]
 async fn node_that_promised_a_later_epoch_exits() {
     let peer = silent_peer();
@@ -552,15 +553,15 @@ async fn node_that_promised_a_later_epoch_exits() {
 }
 
 #[actix::test]
-async fn node_waits_for_a_leaders_call_before_it_bootstraps() {
+async fn a_node_delays_its_bootstrap_so_that_a_leader_can_connect() {
     tokio::time::pause();
     let mut delay = BootstrapDelay::default();
     assert!(!delay.must_wait(false));
     assert!(delay.must_wait(true));
     tokio::time::advance(Duration::from_secs(2)).await;
     assert!(delay.must_wait(true));
-    assert!(!delay.must_wait(false), "a seed fell silent");
-    assert!(delay.must_wait(true), "the delay starts again");
+    assert!(!delay.must_wait(false), "a node that is not ready should not wait");
+    assert!(delay.must_wait(true), "the delay should start again");
     tokio::time::advance(Duration::from_secs(3)).await;
     assert!(!delay.must_wait(true));
 }

@@ -47,8 +47,8 @@ impl Handler<NodeContact> for ContactSink {
     fn handle(&mut self, _: NodeContact, _: &mut Self::Context) {}
 }
 
-/// The leader's dispatcher, and a host that writes through it, with the controller that deletes pods whose node is
-/// gone.
+/// Starts a dispatcher, and a controller host that writes through the dispatcher. The host runs only `PodCleanup`,
+/// which deletes pods whose node is gone.
 async fn start_leading(leader: &Handle) -> Addr<Dispatcher> {
     let env = env(&Wires::default(), 1);
     let metrics = ClusterMetrics::new(&Registry::new()).unwrap();
@@ -83,12 +83,12 @@ async fn a_unique_pod_stays_until_its_node_has_been_silent_for_long_enough() {
     leader.wait_for("pods/", 1, |_| true).await;
     assert!(
         start.elapsed() < Duration::from_secs(1),
-        "other pods are deleted at once"
+        "a pod that is not unique should be deleted at once"
     );
     sleep(DELETION_DELAY.saturating_sub(start.elapsed())).await;
     let remaining = leader.objects("pods/").await;
     assert_eq!(remaining[0]["metadata"]["name"], "db-0");
-    // The outcome of the first attempt is not known, so it is made again.
+    // The first deletion fails with an unknown outcome, so the dispatcher retries it.
     leader.refuse(vec![true]).await;
     leader.wait_for("pods/", 0, |_| true).await;
     assert!(start.elapsed() < DELETION_DELAY + Duration::from_secs(5));
@@ -126,7 +126,7 @@ fn only_forced_deletions_of_unique_pods_are_delayed() {
 }
 
 #[test]
-fn the_answer_to_a_poll_decodes_no_pod() {
+fn checking_a_node_for_unique_pods_decodes_no_pod() {
     let mut world = crate::control::world::World::new();
     for at in 0..501 {
         world.create("pods", pod(&format!("web-{at}"), &json!([])));
