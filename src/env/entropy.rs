@@ -1,5 +1,5 @@
-//! Random numbers: one generator per node, seeded by the operating system in production and by the run's seed in the
-//! simulator.
+//! Random numbers. Each node has one generator. In production, the operating system provides its seed. In the
+//! simulator, its seed comes from the seed of the simulation run.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! Measures how long tasks wait on a node's only thread, which all its actors share. A long computation there delays
-//! everything else, Raft's heartbeats included.
+//! Measures the lag of a node's event loop. All actors of a node share one thread, so a long computation on that thread
+//! delays everything else, including Raft's heartbeats.
 //!
 //! A task repeatedly sleeps for [`INTERVAL`], and records how late it wakes. To find the cause of a delay, use a
 //! profiler (`perf record -g -p PID`).
@@ -11,10 +11,12 @@ use tokio::time::sleep_until;
 
 use super::timers;
 
-/// The time between two measurements. A computation that is long enough to cause an election is always detected, but
-/// may be measured too short by up to this time. Shorter ones are sampled. More measurements would wake an idle node.
+/// The time between two measurements. Measuring more often would wake an idle node too much.
+///
+/// A computation that is long enough to cause a Raft election is always detected, but the measured lag may be too low
+/// by up to one interval. A shorter computation is detected only if a measurement falls into it.
 const INTERVAL: Duration = timers::GRID;
-/// Upper bounds in seconds. An election begins after some tenths of a second.
+/// The upper bounds of the histogram's buckets, in seconds. A lag of a few tenths of a second causes a Raft election.
 const BUCKETS: [f64; 11] = [0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 
 /// Starts to measure the calling thread. Fails if the registry already has this metric.
@@ -49,7 +51,7 @@ mod tests {
     async fn blocking_the_thread_is_recorded_as_lag() {
         let registry = Registry::new();
         measure(&registry).unwrap();
-        assert!(measure(&registry).is_err(), "cannot register twice");
+        assert!(measure(&registry).is_err(), "a second registration should fail");
         tokio::task::yield_now().await;
         thread::sleep(2 * INTERVAL);
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -14,12 +14,12 @@ use tokio::sync::{mpsc, watch};
 
 use super::network::BoxStream;
 
-/// Capacity of each channel, in pieces.
+/// The capacity of each channel, as a number of pieces (chunks of bytes).
 pub const EXEC_PIECES_MAX: usize = 16;
-/// The longest piece of output, in bytes. With [`EXEC_PIECES_MAX`] a command holds at most 256 KiB.
+/// The longest piece of output, in bytes. A full channel of [`EXEC_PIECES_MAX`] pieces holds at most 256 KiB.
 const PIECE_BYTES_MAX: usize = 16 << 10;
-/// After a command has ended, its outputs count as ended once they have been idle for this long. Background processes
-/// that it started may keep them open forever.
+/// After a command has exited, its stdout and stderr are closed once they have been idle for this long. Waiting for
+/// EOF is not enough, because the command's background processes may keep the pipes open forever.
 const OUTPUT_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A command for a container. It gets the container's user, groups, rights, limits, directory and environment.
@@ -38,7 +38,7 @@ pub struct ExecSpec {
 pub struct AttachSpec {
     /// The client writes to the container's input.
     pub stdin: bool,
-    /// The container reads the end of its input when this client closes it.
+    /// When this client closes its input, the container's stdin is closed too.
     pub stdin_once: bool,
     /// The container has a terminal.
     pub terminal: bool,
@@ -56,12 +56,12 @@ pub struct TerminalSize {
 /// The client's side of a running command, of an attached container, or of a connection to a pod's port.
 #[derive(Debug)]
 pub struct Exec {
-    /// The command's standard input. Dropping it closes the input, unless the command has a terminal.
+    /// The command's standard input. Dropping the sender closes the input, unless the command has a terminal.
     pub stdin: Option<mpsc::Sender<Bytes>>,
     /// The terminal's size, if the command has one.
     pub size: Option<watch::Sender<TerminalSize>>,
-    /// What the command writes. [`ExecOutput::Ended`] comes last. Dropping this kills the command, except under Docker,
-    /// whose API cannot do that.
+    /// The command's output. The last event is [`ExecOutput::Ended`]. Dropping the receiver kills the command, except
+    /// under Docker, whose API cannot kill commands.
     pub output: mpsc::Receiver<ExecOutput>,
 }
 
@@ -72,8 +72,8 @@ pub enum ExecOutput {
     Stdout(Bytes),
     /// A piece of standard error.
     Stderr(Bytes),
-    /// It has ended with this exit code: 128 + signal number if a signal ended it. 0 for a connection, which has no
-    /// exit code.
+    /// The command has ended with this exit code. If a signal ended the command, the code is 128 + the signal's number.
+    /// For a connection to a port, the code is always 0.
     Ended(Result<i32, ExecError>),
 }
 
@@ -86,10 +86,10 @@ pub enum ExecError {
     /// The command cannot be executed. Docker reports that by the exit codes 126 and 127 instead.
     #[error("{0}")]
     Command(String),
-    /// No server in the pod takes the connection.
+    /// No server in the pod accepts the connection.
     #[error("cannot connect to {0}")]
     Unreachable(String),
-    /// This runtime cannot do that.
+    /// The runtime does not support the requested operation.
     #[error("{0}")]
     Unsupported(String),
     /// The container engine returned an error or does not answer.
@@ -97,8 +97,8 @@ pub enum ExecError {
     Engine(String),
 }
 
-/// Wraps a connection as an [`Exec`]. It ends when the server has sent everything.
-pub(super) fn of_stream(stream: BoxStream) -> Exec {
+/// Wraps a connection as an [`Exec`]. The `Exec` ends when the server closes its side of the connection.
+pub(super) fn exec_from_stream(stream: BoxStream) -> Exec {
     let (read, write) = tokio::io::split(stream);
     let command_io = CommandIo {
         stdin: Some(Box::new(write)),
@@ -119,13 +119,13 @@ pub(super) struct CommandIo {
 }
 
 impl CommandIo {
-    /// Copies between the command and a client until the command ends or the client leaves. `ended` waits for the
-    /// command's end, and kills it when dropped before.
+    /// Copies data between the command and a client until the command exits or the client disconnects. The future
+    /// `exit` must wait for the command's exit, and must kill the command if it is dropped earlier.
     pub(super) fn connect(
         self,
-        ended: impl Future<Output = Result<i32, ExecError>> + 'static,
+        exit: impl Future<Output = Result<i32, ExecError>> + 'static,
     ) -> Exec {
-        self.copy_until(Some(ended))
+        self.copy_until(Some(exit))
     }
 
     /// Copies in both directions until the outputs end or the client leaves.
@@ -135,17 +135,17 @@ impl CommandIo {
 
     fn copy_until(
         self,
-        ended: Option<impl Future<Output = Result<i32, ExecError>> + 'static>,
+        exit: Option<impl Future<Output = Result<i32, ExecError>> + 'static>,
     ) -> Exec {
         let (sender, output) = mpsc::channel(EXEC_PIECES_MAX);
         let (end_sender, end_receiver) = watch::channel(false);
-        let stdout = copy(
+        let stdout = forward_output(
             self.stdout,
             ExecOutput::Stdout,
             sender.clone(),
             end_receiver.clone(),
         );
-        let stderr = copy(
+        let stderr = forward_output(
             self.stderr,
             ExecOutput::Stderr,
             sender.clone(),
@@ -154,14 +154,14 @@ impl CommandIo {
         actix_rt::spawn(async move {
             let run = async {
                 let end = async {
-                    let Some(ended) = ended else { return Ok(0) };
-                    let ended = ended.await;
+                    let Some(exit) = exit else { return Ok(0) };
+                    let exit = exit.await;
                     end_sender.send_replace(true);
-                    ended
+                    exit
                 };
-                let ((), (), ended) = tokio::join!(stdout, stderr, end);
+                let ((), (), exit) = tokio::join!(stdout, stderr, end);
                 // An error means that the client has left.
-                let _ = sender.send(ExecOutput::Ended(ended)).await;
+                let _ = sender.send(ExecOutput::Ended(exit)).await;
             };
             tokio::select! {
                 biased;
@@ -170,15 +170,15 @@ impl CommandIo {
             }
         });
         Exec {
-            stdin: self.stdin.map(feed),
-            size: self.resize.map(follow_size),
+            stdin: self.stdin.map(forward_stdin),
+            size: self.resize.map(forward_resizes),
             output,
         }
     }
 }
 
-/// Writes what the client sends; closes `stdin` when the client does.
-pub(super) fn feed(mut stdin: impl AsyncWrite + Unpin + 'static) -> mpsc::Sender<Bytes> {
+/// Forwards the client's input to `stdin`. Closes `stdin` when the client drops the returned sender.
+pub(super) fn forward_stdin(mut stdin: impl AsyncWrite + Unpin + 'static) -> mpsc::Sender<Bytes> {
     let (sender, mut pieces) = mpsc::channel::<Bytes>(EXEC_PIECES_MAX);
     actix_rt::spawn(async move {
         while let Some(piece) = pieces.recv().await {
@@ -192,14 +192,14 @@ pub(super) fn feed(mut stdin: impl AsyncWrite + Unpin + 'static) -> mpsc::Sender
                 return;
             }
         }
-        // It may have ended meanwhile.
+        // An error means that the command has already exited.
         let _ = stdin.shutdown().await;
     });
     sender
 }
 
 /// Sets a terminal's size whenever the client changes it. The initial size is set before the client gets the command.
-pub(super) fn follow_size(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<TerminalSize> {
+pub(super) fn forward_resizes(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<TerminalSize> {
     let (sender, mut sizes) = watch::channel(TerminalSize::default());
     actix_rt::spawn(async move {
         while sizes.changed().await.is_ok() {
@@ -210,12 +210,13 @@ pub(super) fn follow_size(resize: Box<dyn Fn(TerminalSize)>) -> watch::Sender<Te
     sender
 }
 
-/// Forwards one output until it ends, or until it has been idle for [`OUTPUT_IDLE_TIMEOUT`] after the command's end.
-async fn copy(
+/// Forwards stdout or stderr to the client. Stops at EOF, or when the command has exited and the output has been idle
+/// for [`OUTPUT_IDLE_TIMEOUT`].
+async fn forward_output(
     output: Option<Box<dyn AsyncRead + Unpin>>,
     to_output: fn(Bytes) -> ExecOutput,
     sender: mpsc::Sender<ExecOutput>,
-    mut ended: watch::Receiver<bool>,
+    mut has_exited: watch::Receiver<bool>,
 ) {
     let Some(mut output) = output else { return };
     let mut buffer = BytesMut::new();
@@ -224,7 +225,7 @@ async fn copy(
         let mut limited = (&mut output).take(PIECE_BYTES_MAX as u64);
         let idle_timeout = async {
             // An error means that the client has disconnected, so the command's end will never be signalled.
-            let _ = ended.wait_for(|ended| *ended).await;
+            let _ = has_exited.wait_for(|has_exited| *has_exited).await;
             tokio::time::sleep(OUTPUT_IDLE_TIMEOUT).await;
         };
         let read = tokio::select! {

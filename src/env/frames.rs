@@ -2,8 +2,10 @@
 //! [`Outbox`] and an [`Inbox`].
 //!
 //! A frame is a big-endian `u32` length, followed by that many bytes of MessagePack with named fields. Length 0 is a
-//! heartbeat. Length `u32::MAX` is a farewell, which closes the connection; a stream that ends without one counts as
-//! lost. The owner handles reconnecting (with [`Backoff`]), and the stream handles encryption.
+//! heartbeat. Length `u32::MAX` is a "farewell": the last frame of a connection that is closed on purpose. If a stream
+//! ends without a farewell, the connection counts as lost.
+//!
+//! This module does not reconnect or encrypt. The caller reconnects (see [`Backoff`]), and the stream encrypts.
 
 mod backoff;
 mod budget;
@@ -30,8 +32,8 @@ pub use shape::{MESSAGE_DEPTH_MAX, MESSAGE_VALUES_MAX};
 
 use super::network::BoxStream;
 
-/// The most bytes in one frame: an object of 1.5 MB with room to spare. Larger data must be sent in chunks, as
-/// snapshots are, so that heartbeats and votes never wait long behind it.
+/// The maximum size of a frame. It easily fits an API object of 1.5 MB. Larger data, such as a snapshot, must be sent
+/// in chunks, so that Raft's heartbeats and votes never wait long behind one frame.
 pub const FRAME_BYTES_MAX: usize = 8 << 20;
 
 /// A heartbeat is sent after this long without a message.
@@ -43,7 +45,7 @@ pub const SILENCE_MS_MAX: u64 = 4_000;
 /// The size of a frame's header in bytes.
 const HEADER_BYTES: usize = size_of::<u32>();
 
-/// The most characters of a parser's error that are reported: it quotes its input, which the peer has chosen.
+/// A parser's error message is truncated to this many characters, because it may quote untrusted input from the peer.
 const REASON_CHARS_MAX: usize = 200;
 
 /// The header of a heartbeat, which has no content.
@@ -89,10 +91,10 @@ pub enum ConnectionError {
         /// The limit.
         max: usize,
     },
-    /// The peer uses another protocol, or another version of it.
+    /// The peer uses another protocol, or another version of this protocol.
     #[error("the peer does not speak this protocol")]
     Foreign,
-    /// The unfinished messages of all peers exceed what a node can hold, and this peer has more than its share.
+    /// The node's [`Budget`] for partly received messages is used up, and this peer uses more than its share.
     #[error("the peer has too many bytes of unfinished messages")]
     Crowded,
     /// A frame could not be decoded as the expected message.
@@ -147,14 +149,14 @@ fn decode<T: DeserializeOwned>(message: &[u8]) -> Result<T, ConnectionError> {
 }
 
 /// Turns a stream into a connection that sends messages `S` and receives messages `R`, with the default [`Timeouts`].
-/// Must be called inside a `LocalSet`: a task writes, and the [`Inbox`] reads when it is polled. Dropping either half
-/// closes the connection.
+/// Must be called inside a `LocalSet`, because it spawns a task that writes. Reading happens when the [`Inbox`] is
+/// polled. Dropping either half closes the connection.
 pub fn open<S, R>(stream: BoxStream) -> (Outbox<S>, Inbox<R>) {
-    open_within(stream, &Budget::default())
+    open_with_budget(stream, &Budget::default())
 }
 
-/// Like [`open`], for one of several connections that share a budget.
-pub fn open_within<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>, Inbox<R>) {
+/// Like [`open`], but the connection shares the memory limit `budget` with other connections.
+pub fn open_with_budget<S, R>(stream: BoxStream, budget: &Budget) -> (Outbox<S>, Inbox<R>) {
     let timeouts = Timeouts::default();
     let (read, write) = tokio::io::split(stream);
     let shared = outbox::Shared::new();

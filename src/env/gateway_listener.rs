@@ -1,5 +1,7 @@
-//! [`GatewayListener`]: makes the API also listen at the pods' gateway. Pods need this if the API listens on loopback,
-//! as with `kagero dev`, or in another IP family than the pods' primary one.
+//! [`GatewayListener`]: makes the API also listen at the pods' gateway, which is the node's address in the pod network.
+//!
+//! Pods need this second listener in two cases: if the API listens on loopback (as with `kagero dev`), or if the API's
+//! address is not in the pods' primary IP family.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,16 +17,16 @@ use super::runtime::Gateway;
 /// The delay before binding the gateway's port is retried.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// Accepts the machine's clients, and also pods as soon as they have a gateway.
+/// Accepts connections at the API's primary address, and also at the gateway as soon as there is a gateway.
 pub struct GatewayListener {
     primary: Box<dyn Listener>,
     network: Rc<dyn Network>,
-    /// None once the runtime has ended.
+    /// Reports changes of the gateway. `None` once the container runtime has shut down.
     gateway: Option<watch::Receiver<Option<Gateway>>>,
     port: u16,
     /// None while there is no gateway.
-    pods: Option<Box<dyn Listener>>,
-    /// Whether the gateway has changed since `pods` was bound.
+    pod_listener: Option<Box<dyn Listener>>,
+    /// Whether the gateway has changed since `pod_listener` was bound.
     should_rebind: bool,
 }
 
@@ -40,7 +42,7 @@ impl GatewayListener {
             primary,
             network,
             gateway: Some(gateway),
-            pods: None,
+            pod_listener: None,
             should_rebind: true,
         })
     }
@@ -49,14 +51,14 @@ impl GatewayListener {
     async fn rebind(&mut self) {
         let gateway = self.gateway.as_mut();
         let Some(gateway) = gateway.and_then(|gateway| *gateway.borrow_and_update()) else {
-            (self.pods, self.should_rebind) = (None, false);
+            (self.pod_listener, self.should_rebind) = (None, false);
             return;
         };
         let address = SocketAddr::from((gateway.address, self.port)).to_string();
         // Close the old listener first, because the address may be the same.
-        self.pods = None;
+        self.pod_listener = None;
         match self.network.listen_for_clients(&address).await {
-            Ok(listener) => (self.pods, self.should_rebind) = (Some(listener), false),
+            Ok(listener) => (self.pod_listener, self.should_rebind) = (Some(listener), false),
             Err(error) => tracing::warn!(address, %error, "pods do not reach the API"),
         }
     }
@@ -76,13 +78,13 @@ impl Listener for GatewayListener {
             let should_retry = self.should_rebind;
             let Self {
                 primary,
-                pods,
+                pod_listener,
                 gateway,
                 ..
             } = self;
             let pod_connection = async {
-                match pods {
-                    Some(pods) => pods.accept().await,
+                match pod_listener {
+                    Some(pod_listener) => pod_listener.accept().await,
                     None => std::future::pending().await,
                 }
             };

@@ -1,4 +1,5 @@
-//! Determines the user and group of a container. The pod may set either of them, and the image provides the rest.
+//! Determines the user and group of a container. The pod may set the user, the group or both. The image provides the
+//! defaults.
 
 use super::runtime::StartError;
 use crate::agent::ContainerSpec;
@@ -32,10 +33,10 @@ fn combine(
     let pod_setting = pod_setting.unwrap_or_default();
     let (pod_user, group) = pod_setting.split_once(':').unwrap_or((pod_setting, ""));
     let (image_user, _) = image_setting.split_once(':').unwrap_or((image_setting, ""));
-    let named = [pod_user, image_user]
+    let configured_user = [pod_user, image_user]
         .into_iter()
         .find(|user| !user.is_empty());
-    let user = named.unwrap_or("0");
+    let user = configured_user.unwrap_or("0");
     if non_root {
         // The messages are the same as the kubelet's.
         let reason = match user.parse::<u32>() {
@@ -83,7 +84,7 @@ mod tests {
         let root = "container has runAsNonRoot and image will run as root";
         assert_eq!(refusal(None, "").as_deref(), Some(root));
         assert_eq!(refusal(Some(":8"), "0:0").as_deref(), Some(root));
-        let named = refusal(None, "web").unwrap();
-        assert!(named.contains("non-numeric user (web)"), "{named}");
+        let message = refusal(None, "web").unwrap();
+        assert!(message.contains("non-numeric user (web)"), "{message}");
     }
 }

@@ -1,8 +1,8 @@
 //! [`Issuer`]: reads the keys of a login service (OpenID Connect) over HTTPS, and checks tokens with them.
 //!
-//! The keys are fetched when a token first needs them. They are fetched again after an hour, or for an unknown key id,
-//! but at most once every ten seconds, so that attackers cannot cause more requests. While the issuer is unavailable,
-//! its last keys are used.
+//! The keys are fetched when a token first needs them. They are fetched again after an hour, or when a token has an
+//! unknown key id. There is at most one fetch every ten seconds, so attackers cannot use forged tokens to flood the
+//! issuer. While the issuer is unavailable, the cached keys are used.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -17,11 +17,11 @@ use tokio::task::JoinHandle;
 
 use super::clock::Clock;
 
-/// After this time the keys are fetched again, because the issuer may have revoked one.
+/// After this time the keys are fetched again, because the issuer may have revoked a key.
 const KEYS_TTL: Duration = Duration::from_secs(3_600);
-/// The least time between two attempts to read them.
+/// The minimum time between two attempts to fetch the keys.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// How long the issuer may take for an answer. The client waits meanwhile.
+/// The timeout for one request to the issuer. The API client that sent the token waits during this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest answer that is read. Large issuers have some 20 KiB of keys.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -42,8 +42,8 @@ pub struct Issuer {
     fetch_task: Mutex<Option<FetchTask>>,
 }
 
-/// The task that fetches the keys. It keeps running if the client disconnects, so a client cannot restart it
-/// repeatedly.
+/// The task that fetches the keys. The task keeps running if the API client disconnects, so a client cannot restart the
+/// fetch again and again.
 type FetchTask = JoinHandle<Result<IssuerKeys, String>>;
 
 /// The server from which the keys are fetched.
@@ -65,8 +65,8 @@ struct KeyCache {
 }
 
 impl Issuer {
-    /// Creates the client. `authorities` are the trusted certificate authorities in PEM; if empty, the machine's are
-    /// used.
+    /// Creates the client. `authorities` are the trusted certificate authorities in PEM. If `authorities` is empty, the
+    /// machine's trust store is used.
     ///
     /// # Errors
     /// If the authorities cannot be read.
@@ -165,7 +165,7 @@ impl Server {
         let document: Discovery =
             serde_json::from_slice(&self.get(&url).await?).map_err(|error| error.to_string())?;
         if document.issuer != self.url {
-            return Err(format!("it calls itself {:?}", document.issuer));
+            return Err(format!("the discovery document names another issuer: {:?}", document.issuer));
         }
         let keys = self.get(&document.jwks_uri).await?;
         IssuerKeys::parse(&keys).map_err(|error| error.to_string())

@@ -6,14 +6,15 @@ use procfs::process::{FDTarget, Process};
 
 use super::volumes::run_blocking;
 
-/// A program of this machine that has connected to this process.
+/// The kind of local process that has connected to this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalClient {
     /// Another process that runs as root, or as the same user as this process.
     Owner,
-    /// This process. It connects on behalf of others: for probes, webhooks, Ingresses and `kubectl port-forward`.
+    /// This process itself. It connects on behalf of others: for probes, webhooks, Ingresses and `kubectl
+    /// port-forward`.
     ThisProcess,
-    /// A process of another user, or an unknown one.
+    /// A process of another user, or a process that could not be identified.
     Stranger,
 }
 
@@ -26,15 +27,16 @@ impl LocalClient {
     }
 
     fn find(from: SocketAddr, to: SocketAddr) -> Option<Self> {
-        // This process's own files are read first: a socket that is still open afterwards was open all the time.
+        // Read this process's file descriptors before the socket table. A socket that is still in the table afterwards
+        // cannot have been closed before the descriptors were read.
         let own_files: Vec<_> = Process::myself().ok()?.fd().ok()?.flatten().collect();
         let canonical = |address: SocketAddr| (address.ip().to_canonical(), address.port());
-        // A table that changes while it is read may leave a line out, so it is read again.
+        // If a table changes while it is read, a socket may be skipped. So each table is read up to three times.
         let tables = [procfs::net::tcp, procfs::net::tcp6].repeat(3);
         let mut sockets = tables
             .into_iter()
             .flat_map(|read| read().unwrap_or_default());
-        // A socket that was closed has no inode, and seems to be root's.
+        // Skip closed sockets (inode 0), because the kernel lists them as owned by root.
         let socket = sockets.find(|socket| {
             socket.inode != 0
                 && canonical(socket.local_address) == canonical(from)

@@ -1,9 +1,10 @@
 //! Reads containers' log files, and follows their rotation. Supports Docker's driver `json-file` and the files of
 //! Kagero's own runtime.
 //!
-//! Docker's own log reader can lose the end of a log, or hang, if a file is rotated while it follows. It is only used if
-//! this process may not read Docker's files. A reader that falls behind by a whole file misses the lines in between,
-//! because they have been deleted.
+//! Docker's log API can lose the end of a log, or hang, if a file is rotated while the log is followed. So Docker's API
+//! is only used if this process has no permission to read Docker's files.
+//!
+//! A reader that falls behind by more than one rotation misses some lines, because their file has been deleted.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -23,15 +24,15 @@ use super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Bytes read at once.
 const PIECE_BYTES: usize = 64 << 10;
-/// The longest entry in bytes. The engine splits lines after 16 KiB, and each byte may take six in JSON.
+/// The longest entry in bytes. Docker splits lines after 16 KiB, and JSON escaping can turn each byte into six bytes.
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 /// The format of a file's entries, one per line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
-    /// Docker's: `{"log":"text\n","stream":"stdout","time":"…"}`.
+    /// Docker's format: `{"log":"text\n","stream":"stdout","time":"…"}`.
     Json,
-    /// CRI's: `TIME stdout F text`; `P` marks a part of a line that continues in the next entry.
+    /// The CRI format: `TIME stdout F text`. With `P` in place of `F`, the line continues in the next entry.
     Cri,
 }
 
@@ -85,11 +86,11 @@ pub(super) struct Reader {
     format: Format,
     /// The current file. The previous one has the suffix `.1`.
     path: PathBuf,
-    /// The files to read, the oldest first. The last one was the current file when it was opened.
+    /// The files to read, the oldest first. The last file was the current log file at the time when it was opened.
     files: VecDeque<File>,
     /// The beginning of an entry that is not complete yet.
     unparsed: Vec<u8>,
-    /// Where to stop in the last file; none to follow the log.
+    /// The offset in the last file at which reading stops; `None` if the log is followed.
     end: Option<u64>,
     timestamps: bool,
     since: Option<Timestamp>,
@@ -97,8 +98,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Opens a log at the beginning of what the query requests. Reads the whole log if lines must be counted from its
-    /// end.
+    /// Opens a log at the first line that the query requests. If the query has `tail_lines`, this reads the whole log
+    /// to count the lines.
     pub(super) fn open(format: Format, path: PathBuf, query: &LogQuery) -> io::Result<Self> {
         let mut files = open_all(&path)?;
         if let Some(lines) = query.tail_lines {
@@ -118,12 +119,13 @@ impl Reader {
         })
     }
 
-    /// Whether it continues with new lines.
+    /// Whether the reader waits for new lines at the end of the log.
     pub(super) fn is_following(&self) -> bool {
         self.end.is_none()
     }
 
-    /// The next piece of the log; empty if the query excludes everything that was read. None at the log's present end.
+    /// Returns the next piece of the log, or `None` at the log's current end. A piece is empty if the query filters out
+    /// all of its lines.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         loop {
             let is_last = self.files.len() == 1;
@@ -179,7 +181,8 @@ impl Reader {
         text
     }
 
-    /// After a rotation: opens the files that follow the last one. Returns whether there are any.
+    /// Opens the files that a rotation has created since the last file was opened. Returns whether there are such
+    /// files.
     fn open_newer_files(&mut self) -> io::Result<bool> {
         let mut files = open_all(&self.path)?;
         let inode = |file: &File| file.metadata().map(|meta| meta.ino());
@@ -196,7 +199,7 @@ impl Reader {
     }
 }
 
-/// Opens the files of a log, the oldest first, all from the same moment.
+/// Opens the files of a log, the oldest first. Retries if the log is rotated meanwhile, so that the files fit together.
 fn open_all(path: &PathBuf) -> io::Result<VecDeque<File>> {
     let mut rotated_path = path.clone().into_os_string();
     rotated_path.push(".1");
@@ -207,14 +210,14 @@ fn open_all(path: &PathBuf) -> io::Result<VecDeque<File>> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             opened => Some(opened?),
         };
-        // If they were rotated in between, the older file is the one that is already open: start again.
+        // If the log was rotated between the two opens, `older` and `current` are the same file. Then start again.
         if std::fs::metadata(path).is_ok_and(|meta| meta.ino() == inode) {
             return Ok(older.into_iter().chain([current]).collect());
         }
     }
 }
 
-/// Drops the files before the last `lines` lines, and seeks to where those begin.
+/// Positions `files` at the start of the last `lines` lines. Drops the files that end before that position.
 fn seek_tail(format: Format, files: &mut VecDeque<File>, lines: u64) -> io::Result<()> {
     // For each of the last lines: the index of its file, and its position in that file.
     let mut starts = VecDeque::new();
@@ -253,7 +256,7 @@ fn read_entry(file: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<bool> {
     Ok(line.ends_with(b"\n") || line.len() == ENTRY_BYTES_MAX)
 }
 
-/// Sends the content of a log. A follower also gets what the container writes until `ended`.
+/// Streams a log. If the reader follows the log, new lines are sent until the future `ended` completes.
 pub(super) fn stream(mut reader: Reader, ended: impl Future<Output = ()> + 'static) -> LogPieces {
     let (sender, receiver) = mpsc::channel(LOG_PIECES_MAX);
     actix_rt::spawn(async move {
@@ -272,7 +275,7 @@ pub(super) fn stream(mut reader: Reader, ended: impl Future<Output = ()> + 'stat
                     tokio::select! {
                         biased;
                         () = sender.closed() => return,
-                        // Everything that the container wrote is in the files by then, and is still read.
+                        // The container has exited, so its output is complete. Read the rest, then stop.
                         () = &mut ended => expects_more = false,
                         () = tokio::time::sleep(POLL_INTERVAL) => {}
                     }
@@ -358,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn tail_counts_lines_over_files_and_parts() {
+    fn tail_counts_lines_that_span_files_and_entries() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("c.log");
         write(&path, "a\n");

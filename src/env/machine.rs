@@ -34,7 +34,7 @@ pub trait Machine {
         None
     }
 
-    /// The capacity and the free amount of memory and process ids. Empty if they are unknown.
+    /// The total and the available amount of two resources: memory and process ids. An unknown resource is omitted.
     fn supplies(&self) -> BTreeMap<NodeResource, Supply> {
         BTreeMap::new()
     }
@@ -44,8 +44,8 @@ pub trait Machine {
         None
     }
 
-    /// Starts to measure how long tasks on the calling thread wait for their turn. Fails if the registry already has
-    /// this metric.
+    /// Starts to measure the event loop lag of the calling thread: how long its tasks wait before they run. Fails if
+    /// the registry already has this metric.
     fn measure_thread(&self, registry: &Registry) -> Result<(), prometheus::Error>;
 }
 
@@ -135,9 +135,9 @@ pub fn resident_bytes(process: &Process) -> ProcResult<u64> {
     Ok(process.stat()?.rss_bytes().get())
 }
 
-/// Bytes that a process has written to disks since it started: `write_bytes` of `/proc/<pid>/io`, which counts pages
-/// dirtied in files of a real file system; a tmpfs, a pipe or a socket does not count (proc(5)). Fails for another
-/// user's process.
+/// Bytes that a process has written to disks since it started (`write_bytes` in `/proc/<pid>/io`, see proc(5)). The
+/// kernel counts the pages that the process has modified in files on disk. Writes to a tmpfs, a pipe or a socket do not
+/// count. Fails for another user's process.
 pub fn disk_written_bytes(process: &Process) -> ProcResult<u64> {
     Ok(process.io()?.write_bytes)
 }
@@ -231,8 +231,8 @@ fn process_start() -> ProcResult<Vec<Sample>> {
     Ok(vec![("", procfs::boot_time_secs()? as f64 + since_boot)])
 }
 
-/// CPU time spent working, in ticks. The time of virtual CPUs (`guest`) is already part of `user`; stolen time was used
-/// by other virtual machines.
+/// CPU time spent working, in ticks. `guest` time is not added, because `user` already includes it. `steal` time is not
+/// added, because other virtual machines used it.
 fn busy_ticks(time: &CpuTime) -> u64 {
     let interrupts = time.irq.unwrap_or(0) + time.softirq.unwrap_or(0);
     time.user + time.nice + time.system + interrupts
@@ -252,7 +252,8 @@ fn seconds(ticks: u64) -> f64 {
     ticks as f64 / procfs::ticks_per_second() as f64
 }
 
-/// A [`Source`] in a registry. If it cannot be read, it is missing from the scrape, and a warning is logged once.
+/// Exports one [`Source`] to a registry. If the source cannot be read, the scrape omits the metric, and a warning is
+/// logged once.
 struct SourceCollector {
     source: Source,
     desc: Desc,
@@ -369,7 +370,7 @@ mod tests {
             assert_eq!(names, expected);
             assert!(
                 ThisMachine.register(&registry).is_err(),
-                "the metrics are already registered"
+                "a second registration should fail"
             );
         }
     }
@@ -411,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_is_neither_idle_nor_stolen() {
+    fn busy_time_excludes_idle_and_stolen_time() {
         let text = "cpu  1 20 300 4000 50000 600000 7000000 80000000 1 20\n\
                     cpu0 1 20 300 4000 50000 600000 7000000 80000000 1 20\n\
                     ctxt 1\nbtime 2\nprocesses 3\n";

@@ -1,5 +1,5 @@
 //! The program's interfaces to its environment as traits, with their production implementations. The simulator has its
-//! own.
+//! own implementations of these traits.
 //!
 //! Only this module opens sockets, reads clocks and draws random numbers. It does not depend on actors or HTTP.
 
@@ -62,9 +62,9 @@ pub struct Env {
     pub machine: Rc<dyn machine::Machine>,
     /// The object store that outlives all machines; `None` if it is not configured.
     pub objects: Option<Rc<dyn objects::Objects>>,
-    /// Stores what the next process on this boot of the machine needs.
+    /// Stores the state that this node needs after its process restarts. The state is not kept across a reboot.
     pub checkpoint: Rc<dyn checkpoint::Checkpoint>,
-    /// Asks the cloud about its machines.
+    /// Queries the cloud provider about virtual machines.
     pub cloud: Rc<dyn cloud::Cloud>,
     /// Runs long computations on other threads.
     pub workers: workers::Workers,

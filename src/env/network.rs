@@ -19,19 +19,19 @@ impl<T: AsyncRead + AsyncWrite + Unpin + 'static> Stream for T {}
 /// Any stream.
 pub type BoxStream = Box<dyn Stream>;
 
-/// A client's certificate. If it is not valid, `problem` says why, because only the API's answer can explain a refusal
-/// to the user.
+/// A client's certificate. An invalid certificate is kept, with the reason in `problem`. The API then refuses the
+/// request in an HTTP response, because a failed TLS handshake could not explain the reason to the user.
 pub use kagero_trust::ClientCertificate as Certificate;
 
 /// The role of the other end of a connection between nodes, as proven by its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Speaker {
-    /// A node with the cluster's secret. In a cluster without a secret, every peer counts as a member, and other
-    /// machines cannot connect.
+    /// A node that has the cluster's secret. In a cluster without a secret, every peer counts as a member. Such a
+    /// cluster accepts connections only from the local machine.
     Member,
     /// A node that joined with a token.
     Worker(Rc<WorkerCertificate>),
-    /// A peer without a valid certificate. It may be a node that wants to exchange its join token for one.
+    /// A peer without a valid certificate. It may be a node that wants to exchange its join token for a certificate.
     Stranger,
 }
 
@@ -70,17 +70,18 @@ pub trait Network {
         Ok((self.connect(address).await?, Speaker::Member))
     }
 
-    /// The cluster's secret, if connections are secured by one.
+    /// The cluster's secret; `None` if connections are not secured, or if this node is a worker.
     fn secret(&self) -> Option<ClusterSecret> {
         None
     }
 
-    /// The fingerprint of the cluster's newest secret; `None` if there is no secret. Workers know it too.
+    /// The fingerprint of the cluster's newest secret; `None` if there is no secret. Workers know the fingerprint,
+    /// although they do not have the secret.
     fn fingerprint(&self) -> Option<String> {
         self.secret().map(|secret| secret.fingerprint())
     }
 
-    /// Whether the cluster has a secret that this node does not have.
+    /// Whether this node is a worker: the cluster has a secret, but this node does not have that secret.
     fn is_worker(&self) -> bool {
         false
     }

@@ -1,7 +1,7 @@
 //! [`NodeNetwork`]: the network of a node's pods. It is created once the leader has given the node an address range.
 //!
-//! The container runtimes attach pods to it. The range is saved in the run directory, so a restarted agent knows its
-//! pods' addresses before it has contact with a leader. Everything here blocks on the kernel for some milliseconds.
+//! The container runtimes attach pods to this network. The range is saved in the run directory, so a restarted agent
+//! knows its pods' addresses before it reaches a leader. The methods block on the kernel for some milliseconds.
 #![expect(
     clippy::disallowed_types,
     reason = "no simulation has a machine's addresses; the sockets send nothing, they only ask the kernel about addresses"
@@ -43,7 +43,7 @@ pub(super) struct NodeNetwork {
     /// An id that is different for each node of a machine, and the same after a restart.
     node: String,
     file: PathBuf,
-    /// The family of the packets between machines.
+    /// The IP family of the packets between machines.
     underlay: IpFamily,
     state: RwLock<State>,
     gateway: watch::Sender<Option<Gateway>>,
@@ -54,7 +54,8 @@ enum State {
     /// The node never had a range, so none of its pods has an address.
     New,
     Open(PodNetwork),
-    /// The node has a range that cannot be used now, for this reason. Pods may still have addresses from it.
+    /// The node has a range, but opening the network failed with this error. Pods may still have addresses in the
+    /// range.
     Failed(String),
     /// The network was removed, because the node will not run again.
     Removed,
@@ -82,7 +83,7 @@ impl NodeNetwork {
         network
     }
 
-    /// Uses the range that the leader assigned. If the leader has none for this node, an earlier range stays in use.
+    /// Uses the range that the leader assigned. If the leader assigned no range, the previous range stays in use.
     pub(super) fn use_assigned_range(&self, range: Option<String>) -> io::Result<()> {
         match range {
             Some(range) => self.use_range(&range),
@@ -118,7 +119,8 @@ impl NodeNetwork {
             }
             State::New | State::Failed(_) => {}
         }
-        // The range is saved first. Otherwise a later process might not know of its pods, and would never remove them.
+        // Save the range before the network is opened. Otherwise, after a crash, the next process might not know that
+        // pods are attached, and would never remove them.
         std::fs::create_dir_all(self.file.parent().unwrap_or(Path::new("/")))?;
         std::fs::write(&self.file, range.to_string())?;
         match PodNetwork::open(range, &self.node, self.underlay) {
@@ -140,7 +142,7 @@ impl NodeNetwork {
         }
     }
 
-    /// The node's own address among its pods, once it has a range.
+    /// Watches the gateway: the node's own address in the pod network. The value is `None` until the node has a range.
     pub(super) fn gateway(&self) -> watch::Receiver<Option<Gateway>> {
         self.gateway.subscribe()
     }
@@ -244,16 +246,16 @@ pub(super) async fn use_pod_range(
     range: Option<&str>,
     changed: &watch::Sender<u64>,
 ) -> Result<(), NetworkError> {
-    let before = *network.gateway.borrow();
+    let old_gateway = *network.gateway.borrow();
     let (cloned_network, range) = (Arc::clone(network), range.map(str::to_owned));
-    let used = run_blocking(move || cloned_network.use_assigned_range(range)).await;
-    if *network.gateway.borrow() != before {
+    let result = run_blocking(move || cloned_network.use_assigned_range(range)).await;
+    if *network.gateway.borrow() != old_gateway {
         changed.send_modify(|count| *count += 1);
     }
-    used.map_err(|error| NetworkError(error.to_string()))
+    result.map_err(|error| NetworkError(error.to_string()))
 }
 
-/// Restores rules and the address that other programs have removed.
+/// Regularly restores the firewall rules and the gateway's address, in case another program has removed them.
 pub(super) async fn repair_loop(network: Arc<NodeNetwork>) {
     loop {
         timers::sleep(REPAIR_INTERVAL).await;
@@ -292,14 +294,14 @@ fn removed_error() -> io::Error {
     io::Error::other("the node's network was removed")
 }
 
-/// Whether this process may make the pods' network: it is root, or has the capabilities [`NETWORK_CAPABILITIES`].
+/// Whether this process may create the pod network. It must run as root, or have [`NETWORK_CAPABILITIES`].
 pub(crate) fn has_network_capabilities() -> bool {
     let capabilities = rustix::thread::capabilities(None);
     rustix::process::geteuid().is_root()
         || capabilities.is_ok_and(|sets| sets.effective.contains(NETWORK_CAPABILITIES))
 }
 
-/// Whether an earlier process of the node with this run directory has given pods addresses.
+/// Whether the node with this run directory had a pod address range in an earlier run.
 pub(crate) fn had_range(run_dir: &Path) -> bool {
     run_dir.join(RANGE_FILE).exists()
 }
@@ -309,7 +311,7 @@ pub(crate) fn is_local_address(address: impl Into<IpAddr>) -> bool {
     UdpSocket::bind((address.into(), 0)).is_ok()
 }
 
-/// The address from which this machine sends along its default route of a family.
+/// The source address that this machine uses for its default route in the given IP family.
 pub(crate) fn default_address(family: IpFamily) -> io::Result<IpAddr> {
     // Addresses reserved for documentation stand in for any host on the internet.
     let (any, remote): (IpAddr, IpAddr) = match family {
@@ -353,7 +355,7 @@ mod tests {
         assert!(!is_local_address(second));
         assert!(
             network.use_range("10.90.2.0/24").is_err(),
-            "a removed network cannot be reopened"
+            "reopening a removed network should fail"
         );
     }
 }

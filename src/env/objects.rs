@@ -1,10 +1,12 @@
 //! [`Objects`]: the interface to an object store (a bucket, or a folder that all machines see) that outlives every
 //! machine of a cluster.
 //!
-//! It only has the operations that snapshots, claims and volumes need; the caller sets the timeouts. Objects are read
-//! and written whole, except for volumes, which may be larger than the memory. An object is never overwritten, so that
-//! a late writer cannot replace another writer's object. The exception is a volume, which its own node overwrites when
-//! it retries an upload.
+//! The interface has only the operations that the cluster needs for its snapshots, its epoch claims
+//! (`actors/archive/claim.rs`) and its volumes. The caller sets the timeouts. Volumes are streamed, because they may be
+//! larger than the memory. All other objects are read and written whole.
+//!
+//! An object is never overwritten, so a delayed writer cannot replace another writer's object. There is one exception:
+//! a node overwrites its own volume when it retries an upload.
 
 use std::io;
 
@@ -12,11 +14,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 
-/// The most names in one listing. A cluster writes one object for each of its epochs, and some snapshots; a folder with
-/// more than this is not a cluster's own.
+/// The maximum number of names in one listing. A cluster writes only one object for each of its epochs, and some
+/// snapshots. So a folder with more objects than this limit must belong to something else.
 pub const LISTED_MAX: usize = 100_000;
 
-/// The name of the operation in an error about an object that was read but cannot be trusted.
+/// The value of [`ObjectsError::operation`] if an object was read, but could not be decrypted or verified.
 pub const OPEN: &str = "open";
 
 /// The content of a large object, one piece after the other. After an error nothing follows.
@@ -66,8 +68,8 @@ pub trait Objects {
         Ok(read.map(|content| stream::iter([Ok(content)]).boxed_local()))
     }
 
-    /// The names of all objects below a folder (`a/` contains `a/b` and `a/b/c`), sorted. More than [`LISTED_MAX`] are
-    /// an error.
+    /// The sorted names of all objects below a folder. For example, `a/` contains `a/b` and `a/b/c`. Fails if there are
+    /// more than [`LISTED_MAX`] objects.
     async fn list(&self, folder: &str) -> Result<Vec<String>, ObjectsError>;
 
     /// The fingerprint of the secret that new objects are encrypted with; `None` if the store does not encrypt.
@@ -78,7 +80,7 @@ pub trait Objects {
     /// Removes an object. Succeeds if it does not exist.
     async fn delete(&self, name: &str) -> Result<(), ObjectsError>;
 
-    /// An error of this store.
+    /// Builds an [`ObjectsError`] with this store's URL.
     fn error(
         &self,
         operation: &'static str,

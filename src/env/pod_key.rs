@@ -1,13 +1,13 @@
-//! Makes the keys of pods' certificates from the node's random numbers.
+//! Generates the private keys for pods' certificates, with the node's random number generator.
 
 use kagero_trust::PodKey;
 
 use super::entropy::Entropy;
 
-/// A new key of a `keyType`; `None` if this node cannot make one.
+/// Generates a key of the given Kubernetes `keyType`. Returns `None` if this node cannot generate that type.
 ///
-/// A key on P-384 uses the operating system's random numbers, because ring accepts no other generator. So a repeatable
-/// simulation must use the other types.
+/// A P-384 key uses the operating system's random numbers, because the crate `ring` accepts no other generator. So a
+/// deterministic simulation must use the other key types.
 pub fn pod_key(key_type: &str, entropy: &Entropy) -> Option<PodKey> {
     match key_type {
         "ECDSAP256" => Some(PodKey::p256(entropy.bytes())),

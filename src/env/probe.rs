@@ -16,11 +16,12 @@ use reqwest::redirect::{Attempt, Policy};
 use super::network::Network;
 use crate::agent::{HttpCheck, Verdict};
 
-/// The most bytes of a response that are read. The body is read because servers log an error otherwise.
+/// The maximum number of bytes that are read from a response body. The probe reads the body, because some servers log
+/// an error if a client closes the connection without reading it.
 const BODY_BYTES_MAX: usize = 10 << 10;
 /// The same limit as in Go's HTTP client.
 const REDIRECTS_MAX: usize = 10;
-/// `HealthCheckResponse.ServingStatus` (`grpc/health/v1/health.proto`).
+/// The value of `HealthCheckResponse.ServingStatus` for a healthy service (see `grpc/health/v1/health.proto`).
 const SERVING: u64 = 1;
 const HEALTH_STATES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
 /// The gRPC status of a server without the health service.
@@ -30,7 +31,7 @@ const UNIMPLEMENTED: &str = "12";
 #[async_trait(?Send)]
 pub trait Prober {
     /// Sends a GET request.
-    async fn http(&self, get: &HttpCheck, timeout: Duration) -> Verdict;
+    async fn http(&self, check: &HttpCheck, timeout: Duration) -> Verdict;
     /// Opens a connection to `host:port`.
     async fn tcp(&self, address: &str, timeout: Duration) -> Verdict;
     /// Asks a gRPC server at `host:port` for the health of a service.
@@ -44,7 +45,8 @@ pub struct NetworkProber {
 }
 
 impl NetworkProber {
-    /// Opens connections by `network`, except for HTTP, which needs TLS and redirects.
+    /// Creates a prober. TCP and gRPC probes connect through `network`. HTTP probes use `reqwest` instead, because they
+    /// need TLS and redirects.
     pub fn new(network: Rc<dyn Network>) -> Self {
         // An error means that another part of the program has chosen the same provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
@@ -62,10 +64,11 @@ impl NetworkProber {
     }
 }
 
-/// Follows redirects to the same host only. Another host says nothing about the container.
+/// Follows redirects to the same host only. A response from another host would not show whether the container is
+/// healthy.
 fn redirect_policy(attempt: Attempt<'_>) -> reqwest::redirect::Action {
-    let first = attempt.previous().first().and_then(reqwest::Url::host_str);
-    if first != attempt.url().host_str() {
+    let first_host = attempt.previous().first().and_then(reqwest::Url::host_str);
+    if first_host != attempt.url().host_str() {
         attempt.stop()
     } else if attempt.previous().len() >= REDIRECTS_MAX {
         attempt.error("stopped after 10 redirects")
@@ -74,9 +77,9 @@ fn redirect_policy(attempt: Attempt<'_>) -> reqwest::redirect::Action {
     }
 }
 
-fn headers(get: &HttpCheck) -> Result<HeaderMap, String> {
+fn headers(check: &HttpCheck) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
-    for (name, value) in &get.headers {
+    for (name, value) in &check.headers {
         let name: HeaderName = name
             .parse()
             .map_err(|_| format!("invalid header name {name:?}"))?;
@@ -85,7 +88,7 @@ fn headers(get: &HttpCheck) -> Result<HeaderMap, String> {
         headers.append(name, value);
     }
     if !headers.contains_key(USER_AGENT) {
-        headers.insert(USER_AGENT, HeaderValue::from_static(get.user_agent));
+        headers.insert(USER_AGENT, HeaderValue::from_static(check.user_agent));
     }
     match headers.get(ACCEPT).map(HeaderValue::is_empty) {
         // An empty value removes the header.
@@ -108,7 +111,7 @@ async fn read_body(response: &mut reqwest::Response) -> String {
     String::from_utf8_lossy(&body).into_owned()
 }
 
-/// Formats an error like Go's network library does, because users search for those messages.
+/// Formats an error as Go's network library does, because Kubernetes users know those messages and search for them.
 fn dial_error(address: &str, error: &(dyn Error + 'static)) -> String {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -127,16 +130,16 @@ fn dial_error(address: &str, error: &(dyn Error + 'static)) -> String {
 
 #[async_trait(?Send)]
 impl Prober for NetworkProber {
-    async fn http(&self, get: &HttpCheck, timeout: Duration) -> Verdict {
+    async fn http(&self, check: &HttpCheck, timeout: Duration) -> Verdict {
         let client = match &self.http {
             Ok(client) => client,
             Err(error) => return Verdict::Errored(error.clone()),
         };
-        let headers = match headers(get) {
+        let headers = match headers(check) {
             Ok(headers) => headers,
             Err(error) => return Verdict::Errored(error),
         };
-        let request = client.get(&get.url).headers(headers).timeout(timeout);
+        let request = client.get(&check.url).headers(headers).timeout(timeout);
         let mut response = match request.send().await {
             Ok(response) => response,
             Err(error) => {
@@ -151,7 +154,7 @@ impl Prober for NetworkProber {
                     let error = error.without_url();
                     dial_error(&address.unwrap_or_default(), &error)
                 };
-                return Verdict::Failed(format!("Get {:?}: {text}", get.url));
+                return Verdict::Failed(format!("Get {:?}: {text}", check.url));
             }
         };
         let status = response.status().as_u16();
@@ -242,7 +245,7 @@ impl NetworkProber {
     }
 }
 
-/// `HealthCheckRequest {service: 1}` in a gRPC frame.
+/// Encodes a `HealthCheckRequest` as a gRPC frame. `service` is protobuf field number 1.
 fn health_request(service: &str) -> Bytes {
     let mut message = BytesMut::new();
     if !service.is_empty() {
@@ -262,7 +265,7 @@ fn health_request(service: &str) -> Bytes {
     frame.freeze()
 }
 
-/// `HealthCheckResponse {status: 1}` in a gRPC frame; 0 if the field is absent.
+/// Reads `status` (protobuf field number 1) from a gRPC frame with a `HealthCheckResponse`. Returns 0 if it is absent.
 fn parse_health_state(frame: &[u8]) -> u64 {
     match frame.get(5..) {
         Some([0x08, state, ..]) => u64::from(*state), // field 1, varint
@@ -270,7 +273,7 @@ fn parse_health_state(frame: &[u8]) -> u64 {
     }
 }
 
-/// The error in a gRPC answer's headers or trailers.
+/// Fails if the headers or trailers of a gRPC response report an error.
 fn check_grpc_status(headers: &HeaderMap) -> Result<(), String> {
     let text = |name: &str| {
         let value = headers.get(name).and_then(|value| value.to_str().ok());

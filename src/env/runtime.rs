@@ -1,8 +1,8 @@
 //! [`ContainerRuntime`]: the interface between a node's agent and its containers. Implemented for Docker, for plain
-//! processes and in the simulator. The terms are those of CRI.
+//! processes and in the simulator. Terms such as "sandbox" come from Kubernetes' Container Runtime Interface (CRI).
 //!
-//! A runtime must not depend on its own memory: after a restart, [`ContainerRuntime::list`] finds everything again. It
-//! makes no decisions; what to restart, pull or remove is decided in `agent`.
+//! A runtime must not depend on state in memory: after a restart, [`ContainerRuntime::list`] must find everything
+//! again. A runtime makes no decisions. The module `agent` decides what to restart, pull or remove.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -23,7 +23,7 @@ use crate::agent::{
 };
 use crate::resource::image::ReferenceError;
 
-/// Runs containers. Every operation is idempotent: stopping or removing what does not exist is success.
+/// Runs containers. Every operation is idempotent. For example, removing a container that does not exist succeeds.
 ///
 /// An instance only sees what belongs to its node, even if several nodes share the container engine.
 #[async_trait(?Send)]
@@ -31,15 +31,15 @@ pub trait ContainerRuntime {
     /// `docker`, `process`, …; also the scheme of `containerID` in a pod's status.
     fn name(&self) -> &'static str;
 
-    /// Asks the container engine for its version. After an error no pod can run now.
+    /// Asks the container engine for its version. An error means that the runtime cannot run pods at the moment.
     async fn version(&self) -> Result<RuntimeVersion, VersionError>;
 
-    /// Refuses new containers, and waits for those that are being created, so that [`list`](Self::list) is complete
-    /// afterwards. Most runtimes create containers at once and have nothing to wait for.
+    /// Refuses new containers, and waits for containers that are being created, so that [`list`](Self::list) is
+    /// complete afterwards. Most runtimes create containers immediately and have nothing to wait for.
     async fn close(&self) {}
 
-    /// Removes what remains of the node itself, after all its pods were removed. It will not run again. Most runtimes
-    /// only have volumes to unmount.
+    /// Cleans up for a node that will never run again. Called after all pods of the node were removed. Most runtimes
+    /// only have to unmount volumes.
     async fn retire(&self) -> Result<(), RemoveError> {
         match self.volume_store() {
             Some(store) => store.unmount_all().await,
@@ -90,13 +90,13 @@ pub trait ContainerRuntime {
         store.make_folder(name, size).await
     }
 
-    /// Whether such a folder exists.
+    /// Whether the folder of this PersistentVolume exists.
     fn has_folder(&self, name: &str) -> bool {
         self.volume_store()
             .is_none_or(|store| store.has_folder(name))
     }
 
-    /// Removes such a folder with everything in it.
+    /// Removes the folder of this PersistentVolume, with everything in it.
     async fn remove_folder(&self, name: &str) -> Result<(), RemoveError> {
         match self.volume_store() {
             Some(store) => store.remove_folder(name).await,
@@ -104,13 +104,13 @@ pub trait ContainerRuntime {
         }
     }
 
-    /// Creates and starts a sandbox. After an error nothing of it remains.
+    /// Creates and starts a sandbox. A failed start leaves no sandbox behind.
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError>;
 
     /// Kills and removes a sandbox.
     async fn remove_sandbox(&self, id: &str) -> Result<(), RemoveError>;
 
-    /// Creates and starts a container in its sandbox. After an error nothing of it remains.
+    /// Creates and starts a container in its sandbox. A failed start leaves no container behind.
     async fn start_container(&self, spec: &ContainerSpec) -> Result<StartedContainer, StartError>;
 
     /// Sends SIGTERM, and SIGKILL after `grace`. Returns when the container has ended.
@@ -140,8 +140,9 @@ pub trait ContainerRuntime {
     /// Connects to a TCP port of a sandbox, as a container in it would connect to `localhost`.
     async fn connect(&self, sandbox_id: &str, port: u16) -> Result<Exec, ExecError>;
 
-    /// The free space on the disk that pods write to, and the space that these pods use: their emptyDirs and, if the
-    /// runtime stores them, their logs and changed files. Takes a second for several hundred thousand files.
+    /// Returns the free space on the pods' disk, and the disk usage of each pod in `uids`. A pod's usage includes its
+    /// emptyDir volumes. It also includes logs and modified files, if the runtime stores them. Measuring several
+    /// hundred thousand files takes a second.
     async fn files(&self, uids: &[String]) -> (Option<Supply>, BTreeMap<String, PodFiles>) {
         match self.volume_store() {
             Some(store) => store.measure(uids).await,
@@ -153,7 +154,7 @@ pub trait ContainerRuntime {
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError>;
 }
 
-/// Where a node's runtime has its files, and how it works. Each runtime uses what applies to it.
+/// The directories and settings of a node's runtime. Each runtime ignores the options that do not apply to it.
 #[derive(Clone, Debug)]
 pub struct RuntimeOptions {
     /// For volumes in memory; should be on a tmpfs. Also identifies the node on this machine.
@@ -181,7 +182,7 @@ pub struct RuntimeVersion {
     pub os_image: String,
 }
 
-/// How the pods of a node reach it.
+/// The addresses at which pods reach their own node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gateway {
     /// The node's own address in the pod network.
@@ -193,7 +194,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Its address in each family of the pods.
+    /// The gateway's addresses: one for each IP family that pods use.
     pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
         std::iter::once(self.address).chain(self.second)
     }
@@ -224,7 +225,7 @@ pub struct LogQuery {
     pub follow: bool,
     /// Prefix each line with its RFC 3339 time.
     pub timestamps: bool,
-    /// Only the last lines, this many.
+    /// Return only this many lines from the end of the log.
     pub tail_lines: Option<u64>,
     /// Only lines written after this time.
     pub since: Option<Timestamp>,
@@ -340,7 +341,7 @@ impl ResizeError {
 /// Why an image could not be pulled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PullError {
-    /// The name is malformed. The message names it and the error.
+    /// The image name is malformed. The message contains the name and the reason.
     #[error("{0}")]
     Name(String),
     /// No registry has the image, or access to it was denied.

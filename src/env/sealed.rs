@@ -1,8 +1,11 @@
-//! [`SealedObjects`]: an object store in which snapshots and volumes are encrypted with the cluster's secret. They
-//! contain all Secrets and data of the cluster, and a forged snapshot would become the state of the next cluster.
+//! [`SealedObjects`]: an object store in which snapshots and volumes are encrypted ("sealed") with the cluster's
+//! secret.
 //!
-//! Claims and node lists are not encrypted. They hold names and addresses, and must stay readable after the secret was
-//! replaced.
+//! Snapshots and volumes contain all Secrets and data of the cluster. The encryption also prevents forgery: a cluster
+//! that restored a forged snapshot would accept it as its state.
+//!
+//! Epoch claims (see `actors/archive/claim.rs`) and node lists are not encrypted. They hold only names and addresses,
+//! and must stay readable after the secret was replaced.
 
 use std::io;
 use std::rc::Rc;
@@ -16,7 +19,7 @@ use super::entropy::Entropy;
 use super::network::Network;
 use super::objects::{OPEN, Objects, ObjectsError, Pieces};
 
-/// The folder whose objects are encrypted. Large objects are all encrypted.
+/// The folder in which `create` encrypts objects. `upload` encrypts objects in every folder.
 const SNAPSHOTS: &str = "snapshots/";
 
 /// Wraps another object store and adds encryption.
@@ -25,13 +28,13 @@ pub struct SealedObjects {
     /// Provides the cluster's secret.
     network: Rc<dyn Network>,
     entropy: Entropy,
-    /// Also reads snapshots that are not encrypted.
+    /// Whether unencrypted snapshots may be read too.
     accepts_unencrypted: bool,
 }
 
 impl SealedObjects {
-    /// Encrypts with the secret of this network, if it has one. `accepts_unencrypted`: also read snapshots that are not
-    /// encrypted.
+    /// Wraps `objects`. Encrypts with the cluster's secret, which `network` provides. Without a secret, nothing is
+    /// encrypted. If `accepts_unencrypted` is true, unencrypted snapshots may be read too.
     pub fn new(
         objects: Rc<dyn Objects>,
         network: Rc<dyn Network>,
@@ -80,7 +83,7 @@ impl Objects for SealedObjects {
             if is_last {
                 return self.objects.create(name, sealed).await;
             }
-            // Encrypting a large state takes longer than Raft's heartbeats may wait.
+            // Let other tasks run, because encrypting a large snapshot in one go would delay Raft's heartbeats.
             tokio::task::yield_now().await;
         }
     }
@@ -174,7 +177,7 @@ impl Objects for SealedObjects {
     }
 }
 
-/// A large object in chunks of a chosen size.
+/// Splits the stream of a large object into chunks of the size that the caller asks for.
 struct Chunks {
     pieces: Pieces,
     content: Content,
@@ -195,7 +198,7 @@ impl Chunks {
 
     /// Returns the next `bytes` bytes, or fewer at the end, and whether they are the last ones.
     async fn next(&mut self, bytes: usize) -> io::Result<(Vec<u8>, bool)> {
-        // One byte more shows that they are not the last ones.
+        // Buffer at least one extra byte, to find out whether this chunk is the last one.
         while self.length <= bytes && !self.has_ended {
             match self.pieces.next().await.transpose()? {
                 Some(piece) => {
@@ -211,7 +214,7 @@ impl Chunks {
     }
 }
 
-/// The pieces of an object, one after the other.
+/// A queue of bytes, stored as a list of pieces.
 #[derive(Default)]
 struct Content(Vec<Bytes>);
 
@@ -271,7 +274,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn large_objects_are_encrypted_while_they_are_sent() {
         let bucket = MemoryObjectStore::default();
-        let ours = sealed(&bucket, "0123456789abcdef", true);
+        let our_store = sealed(&bucket, "0123456789abcdef", true);
         for length in [0, 1, PIECE_BYTES, 3 * PIECE_BYTES + 7] {
             let name = format!("volumes/{length}");
             let content = vec![b'x'; length];
@@ -280,27 +283,27 @@ mod tests {
                 .map(Bytes::copy_from_slice)
                 .collect();
             let pieces = stream::iter(pieces.into_iter().map(Ok)).boxed_local();
-            ours.upload(&name, pieces).await.unwrap();
-            let read = ours.download(&name).await.unwrap().unwrap();
+            our_store.upload(&name, pieces).await.unwrap();
+            let read = our_store.download(&name).await.unwrap().unwrap();
             let read: Vec<Bytes> = read.try_collect().await.unwrap();
             assert_eq!(read.concat(), content);
             let stored = bucket.objects.borrow()[&name].clone();
             assert!(!stored.windows(4).any(|part| part == b"xxxx"));
             let cut_off = stored.slice(..stored.len() - 1);
             bucket.objects.borrow_mut().insert(name.clone(), cut_off);
-            let read = ours.download(&name).await.unwrap().unwrap();
+            let read = our_store.download(&name).await.unwrap().unwrap();
             assert!(read.try_collect::<Vec<Bytes>>().await.is_err());
         }
-        assert!(ours.download("volumes/none").await.unwrap().is_none());
+        assert!(our_store.download("volumes/none").await.unwrap().is_none());
         let forged = stream::iter([Ok(Bytes::from_static(b"forged"))]).boxed_local();
         bucket.edge().upload("volumes/2", forged).await.unwrap();
-        assert!(ours.download("volumes/2").await.is_err());
+        assert!(our_store.download("volumes/2").await.is_err());
     }
 
     #[tokio::test(start_paused = true)]
     async fn snapshots_round_trip_and_cannot_be_read_or_forged_without_the_secret() {
         let bucket = MemoryObjectStore::default();
-        let ours = sealed(&bucket, "0123456789abcdef", false);
+        let our_store = sealed(&bucket, "0123456789abcdef", false);
         for (number, length) in [0, 1, PIECE_BYTES, 2 * PIECE_BYTES + 7]
             .into_iter()
             .enumerate()
@@ -309,27 +312,27 @@ mod tests {
             let content = vec![b'x'; length];
             let (one, two) = content.split_at(length / 3);
             let pieces = [one, &[], two].map(Bytes::copy_from_slice);
-            assert!(ours.create(&name, pieces.to_vec()).await.unwrap());
-            assert_eq!(ours.read(&name, u64::MAX).await.unwrap().unwrap(), content);
+            assert!(our_store.create(&name, pieces.to_vec()).await.unwrap());
+            assert_eq!(our_store.read(&name, u64::MAX).await.unwrap().unwrap(), content);
             let stored = bucket.objects.borrow()[&name].clone();
             assert!(!stored.windows(4).any(|part| part == b"xxxx"));
         }
-        let theirs = sealed(&bucket, "fedcba9876543210", false);
-        let open_error = theirs.read("snapshots/1", u64::MAX).await.unwrap_err();
+        let other_store = sealed(&bucket, "fedcba9876543210", false);
+        let open_error = other_store.read("snapshots/1", u64::MAX).await.unwrap_err();
         assert_eq!(open_error.operation, OPEN);
         let forged = vec![Bytes::from_static(b"forged")];
         bucket.edge().create("snapshots/9", forged).await.unwrap();
-        assert!(ours.read("snapshots/9", u64::MAX).await.is_err());
-        let trusting = sealed(&bucket, "0123456789abcdef", true);
+        assert!(our_store.read("snapshots/9", u64::MAX).await.is_err());
+        let lenient_store = sealed(&bucket, "0123456789abcdef", true);
         assert!(
-            trusting
+            lenient_store
                 .read("snapshots/9", u64::MAX)
                 .await
                 .unwrap()
                 .is_some()
         );
         let claim = vec![Bytes::from_static(b"{}")];
-        ours.create("generations/1", claim).await.unwrap();
+        our_store.create("generations/1", claim).await.unwrap();
         assert_eq!(&*bucket.objects.borrow()["generations/1"], b"{}");
     }
 }

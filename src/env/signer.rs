@@ -1,5 +1,5 @@
-//! [`Signer`]: the keys with which this node signs and checks tokens. They are computed from the cluster's secret, and
-//! change with it.
+//! [`Signer`]: the keys with which this node signs and checks tokens. The keys are derived from the cluster's secret,
+//! so they change when the secret changes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,9 +16,9 @@ use super::network::Network;
 use crate::resource::account_token::Claims;
 use crate::resource::request::FRONT_PROXY;
 
-/// How long the client certificate for extension API servers is used, and its validity before and after its creation.
-/// The margins allow for clock differences.
+/// How long the client certificate for extension API servers is used before it is renewed.
 const CERTIFICATE_RENEW_INTERVAL: Duration = Duration::from_secs(86_400);
+/// How long before and after its creation that certificate is valid. The margins allow for clock differences.
 const CERTIFICATE_VALIDITY: [Duration; 2] =
     [CERTIFICATE_RENEW_INTERVAL, Duration::from_secs(7 * 86_400)];
 
@@ -31,14 +31,14 @@ pub struct Signer {
     authorities: Rc<RefCell<Option<(ClusterSecret, String)>>>,
 }
 
-/// The client certificate for extension API servers, with its secret and the time of its creation.
+/// The client certificate for extension API servers, with the secret that it was derived from and its creation time.
 type CachedCertificate = (ClusterSecret, SystemTime, Rc<Pair>);
 
 /// Cached keys, and the secret that they were derived from.
 type CachedKeys = (ClusterSecret, Rc<TokenKeys>);
 
 impl Signer {
-    /// Signs with the secret of this network.
+    /// Creates a signer that gets the cluster's secret from `network`.
     pub fn new(network: Rc<dyn Network>) -> Self {
         Self {
             network,
@@ -53,7 +53,7 @@ impl Signer {
         self.network.is_worker()
     }
 
-    /// The keys; `None` if the cluster has no secret, or if this node does not have it.
+    /// The token keys; `None` if the cluster has no secret, or if this node is a worker.
     pub fn keys(&self) -> Option<Rc<TokenKeys>> {
         let secret = self.network.secret()?;
         let mut cached_keys = self.cached_keys.borrow_mut();
@@ -67,8 +67,8 @@ impl Signer {
         }
     }
 
-    /// The fingerprint of the secret that signs now. Tokens of an older secret become invalid when that secret is
-    /// removed.
+    /// The fingerprint of the secret that new tokens are signed with. Tokens that were signed with an older secret
+    /// become invalid when that secret is removed.
     pub fn fingerprint(&self) -> Option<String> {
         self.network.fingerprint()
     }
@@ -83,8 +83,8 @@ impl Signer {
         Some(claims.into_iter().map(sign).collect())
     }
 
-    /// The client certificate that allows this API to name users to extension API servers; `None` if the cluster has no
-    /// secret.
+    /// The client certificate with which this API forwards requests to extension API servers. It makes those servers
+    /// trust the user name in the forwarded request. Returns `None` if the cluster has no secret.
     ///
     /// # Errors
     /// The certificate cannot be made.
@@ -119,7 +119,7 @@ impl Signer {
         Ok(Some(pair))
     }
 
-    /// The authorities of the API's certificates in PEM, for clients in pods; `None` if the cluster has no secret.
+    /// The CA certificates in PEM with which clients in pods verify the API; `None` if the cluster has no secret.
     pub fn authorities(&self) -> Option<String> {
         let secret = self.network.secret()?;
         let mut cached = self.authorities.borrow_mut();

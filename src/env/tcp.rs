@@ -1,7 +1,7 @@
 //! The production [`Network`]: TCP through tokio.
 //!
-//! `tls.rs` encrypts connections. Connecting has no timeout, with one exception: if a name has several addresses, an
-//! address that does not answer must not keep the others from being tried.
+//! Encryption is added in `tls.rs`. Connecting has no timeout, with one exception: if a host name has several
+//! addresses, each address except the last is tried only for a limited time.
 #![expect(
     clippy::disallowed_types,
     reason = "the one place where sockets are real"
@@ -18,16 +18,17 @@ use tokio::time::timeout;
 
 use super::network::{BoxStream, Listener, Network, Remote};
 
-/// Connections that may wait to be accepted: the watchers of 5,000 nodes may reconnect at once. The kernel limits it to
-/// `net.core.somaxconn`.
+/// The maximum number of connections that wait to be accepted. It is large, because the watchers of 5,000 nodes may
+/// reconnect at once. The kernel caps the value at `net.core.somaxconn`.
 const BACKLOG: u32 = 4_096;
 
-/// How long one of several addresses of a name is tried before the next. RFC 8305 starts the next attempt after 250 ms
-/// and continues the first; here the first is given up, so it gets twice as long.
+/// The timeout for connecting to one address, if the host name has more addresses to try. RFC 8305 starts the next
+/// attempt after 250 ms, in parallel with the first. This code cancels the first attempt, so it waits twice as long.
 const ATTEMPT_MS_MAX: u64 = 500;
 
-/// TCP keep-alive: an idle connection is probed after 15 s, then every 5 s. After 3 lost probes it is closed, so a peer
-/// without power is detected after 30 s. A connection that is merely idle, such as a watch without events, stays open.
+/// TCP keep-alive: an idle connection is probed after 15 s, then every 5 s, and is closed after 3 lost probes. So a
+/// peer that has lost power is detected after 30 s. An idle connection to a live peer, such as a quiet watch, stays
+/// open.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_PROBES: u32 = 3;
@@ -76,7 +77,7 @@ impl Network for Tcp {
     }
 }
 
-/// A connection that another thread has opened.
+/// Wraps a blocking connection that another thread has opened.
 pub(super) fn from_std(stream: std::net::TcpStream) -> io::Result<BoxStream> {
     stream.set_nonblocking(true)?;
     let stream = TcpStream::from_std(stream)?;
@@ -120,8 +121,8 @@ impl Listener for TcpAcceptor {
         self.0.local_addr()
     }
 
-    /// The next connection; one that died before it was accepted is skipped. Other errors are returned, and the caller
-    /// must wait and try again (too many open files, for example).
+    /// Accepts the next connection. Skips connections that were closed before they were accepted. After any other error
+    /// (for example, too many open files), the caller must wait and try again.
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
             match self.0.accept().await {

@@ -1,8 +1,8 @@
 //! Makes the periodic timers of a node fire together.
 //!
 //! On a virtual machine, waking a thread costs about 0.1 ms, which is more than most periodic checks take. So after
-//! [`align`], long timers fire only at multiples of [`GRID`]. The simulation does not call it, because all its nodes
-//! share one thread and have different clocks.
+//! [`align`], long timers fire only at multiples of [`GRID`]. The simulator does not call [`align`], because all its
+//! nodes share one thread and have different clocks.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -21,8 +21,8 @@ pub fn align() {
     ORIGIN.set(Some(Instant::now()));
 }
 
-/// When a timer with this period fires next. That is never later than `period` from now, and less than [`GRID`]
-/// earlier. A period below [`GRID`] is kept exactly.
+/// The time at which a timer with this period fires next: `period` from now, rounded down to a multiple of [`GRID`].
+/// The time is not rounded if `period` is shorter than [`GRID`], or if [`align`] was not called.
 pub fn deadline(period: Duration) -> Instant {
     let exact = Instant::now() + period;
     let Some(origin) = ORIGIN.get().filter(|_| period >= GRID) else {
@@ -51,7 +51,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn long_timers_fire_together_and_never_late() {
         let millis = Duration::from_millis;
-        assert_eq!(delay(millis(1_200)), millis(1_200), "not aligned yet");
+        assert_eq!(delay(millis(1_200)), millis(1_200), "delays should be exact before `align`");
         align();
         advance(millis(100)).await;
         let first = deadline(millis(1_000));

@@ -1,11 +1,12 @@
-//! [`Secured`]: a [`Network`] with TLS on every connection, by certificates that are computed from the cluster's secret.
+//! [`Secured`]: a [`Network`] with TLS on every connection. The certificates are derived from the cluster's secret.
 //!
-//! Members prove to each other that they have the secret. Workers do not have it; they present a certificate that a
-//! member issued to them. A node without a certificate may also connect, to request one. The listening node learns the
-//! role of the other end ([`Speaker`]), and decides what it may send.
+//! Members are the nodes that have the secret, and they prove this to each other. Workers do not have the secret. They
+//! present a certificate that a member issued to them. A node without a certificate may also connect, to request a
+//! certificate. The listening node learns the peer's role ([`Speaker`]), and decides which messages the peer may send.
 //!
-//! The API asks clients for a certificate, but also accepts clients with none or an invalid one, because only an HTTP
-//! response can explain what is wrong. `http/identity.rs` refuses them.
+//! The API asks clients for a certificate. The handshake succeeds even if the certificate is missing or invalid,
+//! because only an HTTP response can explain what is wrong. `http/identity.rs` then refuses the requests of such
+//! clients.
 //!
 //! Kernel TLS is not used. It would save less than a second of CPU for each GiB, and would need `unsafe` code.
 
@@ -44,11 +45,11 @@ use keys::Keys;
 use recheck::{PeerKind, Recheck};
 use verifiers::speaker;
 
-/// The name of every node in handshakes between nodes. Their certificates prove who they are, whatever the name.
+/// The TLS server name that all nodes use with each other. A node is identified by its certificate, not by this name.
 const NODE_SERVER_NAME: &str = "node.kagero";
 /// The API's certificate is replaced after this time.
 const API_RENEW_INTERVAL: Duration = days(1);
-/// The most addresses whose refusal is remembered, so that each refusal is logged only once.
+/// The maximum number of addresses in `Secured::warned`.
 const WARNED_MAX: usize = 100;
 
 const fn days(number: u64) -> Duration {
@@ -91,8 +92,8 @@ impl Secured {
         Ok(Self::with_keys(network, keys, names, clock, entropy))
     }
 
-    /// TLS for a node without the secret. Other nodes serve its API clients. Until it has found such a node, it
-    /// presents a throwaway certificate to clients.
+    /// TLS for a worker: a node without the secret. A worker forwards its API clients to another node. Until the worker
+    /// has found such a node, it presents a throwaway certificate to clients.
     pub fn for_worker(
         network: Rc<dyn Network>,
         pass: &WorkerPass,
@@ -123,8 +124,8 @@ impl Secured {
         }
     }
 
-    /// Uses this pass from now on. Open connections continue, except with members whose authority is no longer in the
-    /// pass.
+    /// Replaces the worker's credentials with `pass`. Open connections continue, except connections to members whose
+    /// certificate authority is not in the new `pass`.
     pub fn renew(&self, pass: &WorkerPass) -> io::Result<()> {
         let now = SystemTime::from(self.clock.wall());
         *self.keys.borrow_mut() = Keys::of_worker(pass, now, &self.entropy)?;
@@ -147,7 +148,7 @@ impl Secured {
         Ok(has_changed)
     }
 
-    /// Explains why a member could not be reached, and logs once if it has another secret.
+    /// Adds the reason to the error of a failed handshake. If the peer has another secret, logs that once per address.
     fn explain_error(&self, address: &str, error: io::Error) -> io::Error {
         let source = error
             .get_ref()

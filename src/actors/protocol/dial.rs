@@ -143,7 +143,7 @@ pub async fn greet_within(
     if hello.protocol != PROTOCOL {
         return Err(ConnectionError::Foreign);
     }
-    let (outbox, inbox) = frames::open_within(stream, budget);
+    let (outbox, inbox) = frames::open_with_budget(stream, budget);
     Ok(Greeted {
         outbox,
         inbox,

@@ -17,10 +17,10 @@ use tokio::sync::{mpsc, watch};
 
 use super::errors;
 use crate::env::exec::{
-    AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize, feed,
-    of_stream,
+    AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize, forward_stdin,
+    exec_from_stream,
 };
-use crate::env::native::{dial, exec_of_socket};
+use crate::env::native::{dial, exec_from_socket};
 use crate::env::network::Network;
 use crate::env::tcp::Tcp;
 use crate::env::volumes::run_blocking;
@@ -106,7 +106,7 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     let pid = pid.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
     let namespace = PathBuf::from(format!("/proc/{pid}/ns/net"));
     if File::open(&namespace).is_ok() {
-        return exec_of_socket(run_blocking(move || dial(Some(&namespace), port)).await?);
+        return exec_from_socket(run_blocking(move || dial(Some(&namespace), port)).await?);
     }
     let networks = inspected
         .network_settings
@@ -116,7 +116,7 @@ pub(super) async fn connect(docker: &Docker, id: &str, port: u16) -> Result<Exec
     let address = format!("{}:{port}", address.as_deref().unwrap_or("localhost"));
     let dialled = Tcp.connect(&address).await;
     let dialled = dialled.map_err(|error| ExecError::Unreachable(format!("{address}: {error}")));
-    dialled.map(of_stream)
+    dialled.map(exec_from_stream)
 }
 
 /// Connects a client to the engine's stream for a command. `exit_status` fetches the exit code after the output has ended.
@@ -129,7 +129,7 @@ fn bridge_streams(
 ) -> Exec {
     // This half must stay open even without an input, because the engine ends a command whose client has disconnected.
     let (stdin, unused) = if has_stdin {
-        (Some(feed(input)), None)
+        (Some(forward_stdin(input)), None)
     } else {
         (None, Some(input))
     };

@@ -509,7 +509,7 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
-        let usage = usage::of_container(id).unwrap_or_default();
+        let usage = usage::read_container(id).unwrap_or_default();
         ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
         let memory = limits.memory_bytes.map(|bytes| bytes as i64);
         let update = ContainerUpdateBody {
@@ -591,6 +591,6 @@ impl ContainerRuntime for DockerRuntime {
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
-        Ok(usage::of_pods(&self.summaries().await?))
+        Ok(usage::read_pods(&self.summaries().await?))
     }
 }

@@ -1,8 +1,8 @@
 //! Kagero's pod network for Docker. Pause containers start without a network and then get an address from the node's
 //! range, as with `--runtime kagero`.
 //!
-//! This is faster than the engine's networks, and pods of other machines can reach the pods. It needs root or the
-//! equivalent capabilities, and an engine that runs on this machine. Otherwise pods use the engine's bridge.
+//! This network is faster than the Docker engine's networks, and it connects pods on different machines. It needs root
+//! or the equivalent capabilities, and an engine that runs on this machine. Otherwise pods use the engine's bridge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -20,10 +20,10 @@ use crate::env::node_network::{NodeNetwork, has_network_capabilities};
 use crate::env::runtime::{ListError, SandboxError};
 use crate::env::volumes::run_blocking;
 
-/// The addresses of pods, by their pause containers.
+/// The addresses of each pod. The key is the id of the pod's pause container.
 pub(super) type PodAddresses = BTreeMap<String, Vec<IpAddr>>;
 
-/// Whether pods can have a network of their own.
+/// Whether pods can use Kagero's pod network instead of the engine's bridge.
 pub fn has_pod_network() -> bool {
     has_network_capabilities() && is_engine_local()
 }
@@ -100,7 +100,8 @@ impl DockerRuntime {
         connected.await
     }
 
-    /// Adds the pod's own `/etc/hosts` and the like, which the engine does not write without a network.
+    /// Adds mounts for the pod's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`. The engine does not write these
+    /// files for a container that starts without a network.
     pub(super) fn mount_pod_files(&self, body: &mut ContainerCreateBody, spec: &ContainerSpec) {
         let pod_dir = pod_files::locate(&self.volumes, &spec.pod.uid);
         if self.network.is_none() || !pod_files::exist_in(&pod_dir) {
@@ -118,7 +119,7 @@ impl DockerRuntime {
         }));
     }
 
-    /// The addresses of the pods in the network, by their pause containers.
+    /// The addresses of all pods that are attached to the pod network.
     pub(super) async fn pod_addresses(&self) -> Result<PodAddresses, ListError> {
         let Some(network) = self.network.clone() else {
             return Ok(BTreeMap::new());
@@ -127,18 +128,18 @@ impl DockerRuntime {
         pods.map_err(|error| ListError::Unavailable(error.to_string()))
     }
 
-    /// Frees the addresses of pause containers that another program removed. `attached` must be read before
-    /// `containers`.
+    /// Frees the addresses of pause containers that another program removed. The caller must read `attached` before it
+    /// lists `containers`. Otherwise a pod that starts in between would look like a removed pod.
     pub(super) async fn free_leaked_addresses(
         &self,
         attached: &PodAddresses,
         containers: &BTreeSet<&String>,
     ) {
-        // Other ids are left from an earlier run of the node with another runtime.
+        // An id that is not in Docker's format is left over from an earlier run of the node with another runtime.
         let is_docker_id =
             |id: &&String| id.len() == 64 && id.bytes().all(|b| b.is_ascii_hexdigit());
-        let lost = attached.keys().filter(is_docker_id);
-        for id in lost.filter(|id| !containers.contains(id)) {
+        let attached_ids = attached.keys().filter(is_docker_id);
+        for id in attached_ids.filter(|id| !containers.contains(id)) {
             if let Err(error) = self.disconnect(id).await {
                 tracing::warn!(%error, container = id, "cannot free a lost pod's address");
             }
@@ -155,8 +156,8 @@ impl DockerRuntime {
     }
 }
 
-/// The addresses of a listed sandbox, and whether it is still usable. It is not if its pod lost its address because the
-/// node has another range now.
+/// Returns the addresses of a listed sandbox, and whether the sandbox is still connected. A sandbox is disconnected
+/// when its node gets another address range.
 pub(super) fn sandbox_addresses(
     summary: &ContainerSummary,
     attached: Option<&Vec<IpAddr>>,
@@ -175,8 +176,8 @@ fn addresses(summary: &ContainerSummary) -> Vec<IpAddr> {
     let settings = summary.network_settings.as_ref();
     let networks = settings.and_then(|settings| settings.networks.as_ref());
     let endpoints = networks.into_iter().flatten().map(|(_, endpoint)| endpoint);
-    let texts = endpoints.flat_map(|e| [e.ip_address.clone(), e.global_ipv6_address.clone()]);
-    let mut ips: Vec<IpAddr> = texts.flatten().filter_map(|ip| ip.parse().ok()).collect();
+    let ip_strings = endpoints.flat_map(|e| [e.ip_address.clone(), e.global_ipv6_address.clone()]);
+    let mut ips: Vec<IpAddr> = ip_strings.flatten().filter_map(|ip| ip.parse().ok()).collect();
     ips.sort();
     ips
 }

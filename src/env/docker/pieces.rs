@@ -1,5 +1,5 @@
-//! Streams a tar archive: files are read while they are sent, so that the image of this program is never in memory as a
-//! whole.
+//! Streams a tar archive. Files are read while they are sent, so the container image that holds the `kagero` program
+//! is never in memory as a whole.
 //!
 //! Only for regular files with relative names (POSIX ustar, with the headers of the crate `tar`).
 
@@ -49,8 +49,8 @@ impl TarStream {
         Ok(Bytes::copy_from_slice(header.as_bytes()))
     }
 
-    /// The next piece of the open file; after its end the padding, which closes it.
-    fn read(&mut self) -> io::Result<Option<Bytes>> {
+    /// Returns the next piece of the current file. At the end of the file, returns the padding and closes the file.
+    fn read_file_piece(&mut self) -> io::Result<Option<Bytes>> {
         let Some((file, padding)) = &mut self.current_file else {
             return Ok(None);
         };
@@ -72,8 +72,8 @@ impl TarStream {
         Ok(Some(padding.into()))
     }
 
-    fn advance(&mut self) -> io::Result<Option<Bytes>> {
-        if let Some(piece) = self.read()? {
+    fn next_piece(&mut self) -> io::Result<Option<Bytes>> {
+        if let Some(piece) = self.read_file_piece()? {
             return Ok(Some(piece));
         }
         if let Some((path, archive_path)) = self.files.pop_front() {
@@ -88,7 +88,7 @@ impl Iterator for TarStream {
     type Item = io::Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let piece = self.advance().transpose();
+        let piece = self.next_piece().transpose();
         if matches!(piece, Some(Err(_))) {
             (self.current_file, self.has_ended) = (None, true);
             self.files.clear();
@@ -115,14 +115,14 @@ mod tests {
             .flat_map(|piece| piece.unwrap().to_vec())
             .collect();
         let mut archive = tar::Archive::new(packed.as_slice());
-        let read = archive.entries().unwrap().map(|entry| {
+        let unpacked = archive.entries().unwrap().map(|entry| {
             let mut entry = entry.unwrap();
             let mut bytes = Vec::new();
             entry.read_to_end(&mut bytes).unwrap();
             (entry.path().unwrap().into_owned(), bytes)
         });
         let expected = sizes.map(|size| (PathBuf::from(format!("files/{size}")), content(size)));
-        assert_eq!(read.collect::<Vec<_>>(), expected);
+        assert_eq!(unpacked.collect::<Vec<_>>(), expected);
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! Imports images of this program into the engine: the pause container's image and the web server's.
+//! Imports "self images" into the Docker engine. A self image is a container image that holds the running `kagero`
+//! program. The pause container and the built-in web server use self images.
 //!
-//! They are streamed, so no registry is needed and no image is held in memory. The newest image is kept for the next
-//! start. Older ones are removed when no container uses them; images without this program's label are never touched.
+//! The images are streamed, so no registry is needed and no image is held in memory. The newest image is kept for the
+//! next start. Older images are removed when no container uses them. Images without Kagero's label are never touched.
 
 use bollard::errors::Error;
 use bollard::models::ImageSummary;
@@ -17,8 +18,8 @@ use crate::agent::render::fingerprint;
 use crate::env::runtime::PullError;
 
 impl DockerRuntime {
-    /// Imports an image of the program with this entry point, unless the engine has it, and removes the images that it
-    /// replaces. Returns its full name, `<name>:<tag>`; the tag changes with the program.
+    /// Imports a self image with this entry point, unless the engine already has that image. Then removes the older
+    /// versions of the image. Returns the full name, `<name>:<tag>`. The tag changes when the program changes.
     pub async fn ensure_self_image(
         &self,
         name: &str,
@@ -31,10 +32,10 @@ impl DockerRuntime {
         if self.docker.inspect_image(&full_name).await.is_ok() {
             return Ok(full_name);
         }
-        let content = program.content_hash(entrypoint).map_err(read_error)?;
+        let content_hash = program.content_hash(entrypoint).map_err(read_error)?;
         let self_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
         let old_images = self.self_images(&self_label).await.map_err(pull_error)?;
-        let is_same = |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content);
+        let is_same = |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content_hash);
         if let Some(same_image) = old_images.iter().find(is_same) {
             self.tag_image(&same_image.id, name, &tag).await?;
             return Ok(full_name);
@@ -42,7 +43,7 @@ impl DockerRuntime {
         let changes = [
             format!("ENTRYPOINT {}", serde_json::json!(entrypoint)),
             format!(
-                "LABEL {}={self_label} {}={content}",
+                "LABEL {}={self_label} {}={content_hash}",
                 labels::SELF,
                 labels::CONTENT
             ),
@@ -61,7 +62,7 @@ impl DockerRuntime {
         }
         for replaced in &old_images {
             if let Err(error) = self.remove_if_unused(replaced).await {
-                // It only takes disk space. The next import tries again.
+                // The old image only wastes disk space. The next import tries to remove it again.
                 let error = errors::text(&error);
                 warn!(image = replaced.id, error, "cannot remove an old image");
             }
@@ -69,7 +70,7 @@ impl DockerRuntime {
         Ok(full_name)
     }
 
-    /// Adds a tag to an image. An image that had this tag loses it.
+    /// Adds a tag to an image. If another image has this tag, the tag is moved.
     pub async fn tag_image(&self, image: &str, name: &str, tag: &str) -> Result<(), PullError> {
         let options = TagImageOptions {
             repo: Some(name.to_owned()),
@@ -100,8 +101,8 @@ impl DockerRuntime {
             filters: Some(filters.into_iter().collect()),
             ..ListContainersOptions::default()
         };
-        let users = self.docker.list_containers(Some(options)).await?;
-        if !users.is_empty() {
+        let containers = self.docker.list_containers(Some(options)).await?;
+        if !containers.is_empty() {
             return Ok(());
         }
         // The engine removes an image by id only if it has one name at most. An image without names is listed as
@@ -117,7 +118,7 @@ impl DockerRuntime {
         for name in names {
             let options = RemoveImageOptions::default();
             match self.docker.remove_image(name, Some(options), None).await {
-                // Another process was faster, or a container uses it now.
+                // Another process has already removed the image, or a container uses the image now.
                 Err(error) if errors::is_missing(&error) || errors::is_redundant(&error) => {}
                 removed => drop(removed?),
             }

@@ -5,8 +5,8 @@
 //! directory with a link to the machine's own files. So the containers that write to the pod's volumes are paused
 //! during the start, and no other container of the pod starts at the same time.
 //!
-//! Several pods may share a claim, which is a path of the host. For a `subPath` in such a path, all containers of the
-//! node that write there are paused. Writers on other machines (NFS) cannot be paused.
+//! Several pods may share a PersistentVolumeClaim, which is mounted as a host path. For a `subPath` in a host path, all
+//! containers of the node that write to that host path are paused. Writers on other machines (NFS) cannot be paused.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,11 +28,12 @@ use crate::env::image_user;
 use crate::env::runtime::{StartError, StartedContainer};
 use crate::env::volumes::{VolumeStore, run_blocking};
 
-/// How many containers of one pod may start at once; more than a pod can have. An exclusive start takes all
-/// permits.
+/// The number of permits in each semaphore, which is more than the number of containers in any pod. A normal start
+/// takes one permit. An exclusive start takes all permits.
 const STARTS_MAX: u32 = 1_024;
 
-/// The key of the permits shared by all containers that mount a host path. They are acquired after the pod's permits.
+/// The key of the semaphore that all containers with a host path share. A start acquires its pod's semaphore first,
+/// and this semaphore second.
 const HOST_PATHS_KEY: &str = "host paths";
 
 /// The first version of the engine's API that can mount the files of an image.
@@ -41,15 +42,15 @@ const IMAGE_MOUNTS_API_VERSION_MIN: (usize, usize) = (1, 48);
 /// The starts in progress. Invariant: a container is only paused while the start that paused it holds all permits.
 #[derive(Default)]
 pub(super) struct Starts {
-    /// By the pod's UID, and [`HOST_PATHS_KEY`].
+    /// One semaphore for each pod UID, and one for [`HOST_PATHS_KEY`].
     permits: RefCell<BTreeMap<String, Arc<Semaphore>>>,
 }
 
 impl Starts {
     fn permits(&self, uid: &str) -> Arc<Semaphore> {
         let mut permits = self.permits.borrow_mut();
-        let new = || Arc::new(Semaphore::new(STARTS_MAX as usize));
-        Arc::clone(permits.entry(uid.to_owned()).or_insert_with(new))
+        let new_semaphore = || Arc::new(Semaphore::new(STARTS_MAX as usize));
+        Arc::clone(permits.entry(uid.to_owned()).or_insert_with(new_semaphore))
     }
 
     async fn acquire(&self, uid: &str, is_exclusive: bool) -> OwnedSemaphorePermit {
@@ -80,15 +81,15 @@ struct Start {
     docker: Docker,
     volumes: VolumeStore,
     spec: ContainerSpec,
-    /// The label of all containers of this node.
+    /// The label filter (`key=value`) that matches all containers of this node.
     scope: String,
     id: String,
-    /// The host's paths of its mounts when it was created.
+    /// The path on the host of each mount, as resolved when the container was created.
     sources: Vec<PathBuf>,
 }
 
 impl DockerRuntime {
-    /// The user that a container runs as; `None` if the pod leaves it to the image.
+    /// The user that a container runs as; `None` if the image's own user applies.
     async fn user(&self, spec: &ContainerSpec) -> Result<Option<String>, StartError> {
         let mut configured_user = None;
         if image_user::is_needed(spec) {
@@ -133,8 +134,8 @@ impl DockerRuntime {
             id: id.clone(),
             sources,
         };
-        // A task of its own, because the start must finish even if its caller gives up: otherwise containers would stay
-        // paused.
+        // The start runs in its own task, because it must finish even if the caller is cancelled. Otherwise containers
+        // would stay paused.
         let started = actix_rt::spawn(async move {
             let started = start.perform().await;
             drop(permits);
@@ -162,7 +163,8 @@ impl DockerRuntime {
 }
 
 impl DockerRuntime {
-    /// Refuses volumes of images if the engine is too old for them. Its own error would not say what to do.
+    /// Refuses image volumes if the engine is too old to support them. The engine's own error message would not tell
+    /// the user what to do.
     fn check_image_mounts_supported(&self, spec: &ContainerSpec) -> Result<(), StartError> {
         let version = self.docker.client_version();
         let is_old = (version.major_version, version.minor_version) < IMAGE_MOUNTS_API_VERSION_MIN;
@@ -203,8 +205,8 @@ impl Start {
         started
     }
 
-    /// Pauses the containers that could change the path to a `subPath`. Adds them to `paused`, even if an error
-    /// follows.
+    /// Pauses the containers that could redirect a `subPath`. Adds their ids to `paused`, so that the caller can resume
+    /// them even if this function fails.
     async fn pause_writers(&self, paused: &mut Vec<String>) -> Result<(), Error> {
         let uid = &self.spec.pod.uid;
         let shared_paths = host_paths(&self.spec).filter(|(_, has_sub_path)| *has_sub_path);
@@ -223,8 +225,8 @@ impl Start {
                 continue;
             };
             paused.push(id.clone());
-            let done = self.docker.pause_container(&id).await;
-            done.or_else(ignore_if_ended)?;
+            let pause_result = self.docker.pause_container(&id).await;
+            pause_result.or_else(ignore_if_ended)?;
         }
         Ok(())
     }
@@ -254,12 +256,13 @@ fn host_paths(spec: &ContainerSpec) -> impl Iterator<Item = (&Path, bool)> {
     })
 }
 
-/// The host's path of each mount. Runs on another thread, because there may be hundreds with deep paths.
+/// Resolves each mount to a path on the host. Runs on another thread, because there may be hundreds of mounts with deep
+/// paths.
 async fn resolve(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<PathBuf>> {
     let (volumes, uid, mounts) = (volumes.clone(), spec.pod.uid.clone(), spec.mounts.clone());
     let resolved = move || {
         let resolved = mounts.iter().map(|mount| match &mount.source {
-            // The engine finds it by its name.
+            // An image mount needs no path, because the engine finds the image by name.
             MountSource::Image(_) => Ok(PathBuf::new()),
             _ => volumes.resolve(&uid, mount),
         });
@@ -268,7 +271,7 @@ async fn resolve(volumes: &VolumeStore, spec: &ContainerSpec) -> io::Result<Vec<
     run_blocking(resolved).await
 }
 
-/// Whether a container runs and can write to the pod's volumes, or in one of these paths of the host.
+/// Whether a container is running and can write to the volumes of the pod `uid`, or to one of `shared_paths`.
 fn can_write_to_volumes(container: &ContainerSummary, uid: &str, shared_paths: &[&Path]) -> bool {
     let volumes = format!("/pods/{uid}/volumes/");
     let mut mounts = container.mounts.iter().flatten();

@@ -1,9 +1,9 @@
-//! [`States`]: a cache of containers' states. A list has no start and end times, so each container is inspected once
-//! after a change.
+//! [`States`]: a cache of containers' states. Docker's container list does not include start and end times, so each
+//! container is inspected once after its state has changed.
 //!
-//! The engine does not answer for a container that it is working on, and an image can make that last for ever (with a
-//! FIFO as `/etc/passwd`, which the engine opens). So each inspection has its own timeout, and one container that hangs
-//! does not affect the others or the node.
+//! The engine does not answer requests about a container while it is working on that container. An image can make this
+//! work last forever: for example, the engine blocks when it opens an `/etc/passwd` that is a FIFO. So each inspection
+//! has its own timeout, and one hanging container does not affect other containers or the node.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,18 +17,18 @@ use tracing::warn;
 
 use crate::agent::{ContainerState, EXIT_CODE_UNKNOWN, Exit};
 
-/// Timeout for inspecting one container; some hundred times what an idle engine needs.
+/// Timeout for inspecting one container. An idle engine needs only a few milliseconds.
 pub(super) const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for all inspections of one listing together. Hundreds of containers may hang, and the states of the others
-/// must be known soon.
+/// Timeout for all inspections of one listing together. Even if hundreds of containers hang, the states of the other
+/// containers must be reported soon.
 pub(super) const INSPECT_ALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first delay before a container without an answer is inspected again. It doubles each time, because each
-/// unanswered request takes memory in the engine.
+/// The delay before the first retry of a failed inspection. The delay doubles with each failure, because each
+/// unanswered request uses memory in the engine.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
-/// The longest of these delays.
+/// The longest delay before a failed inspection is retried.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3_600);
 
-/// The last known state of each container, by id. It is valid as long as the container is listed with the same state.
+/// The last known state of each container, by id. An entry is valid until Docker's list shows another state.
 #[derive(Default)]
 pub(super) struct States(RefCell<BTreeMap<String, LastSeen>>);
 
@@ -57,14 +57,16 @@ impl Backoff {
 }
 
 impl States {
-    /// Forgets all containers but these.
+    /// Removes the entries of all containers that are not in `ids`.
     pub(super) fn retain(&self, ids: &BTreeSet<&String>) {
         self.0.borrow_mut().retain(|id, _| ids.contains(id));
     }
 
-    /// The state of a listed container: the cached state, otherwise the result of `inspection`, otherwise the state
-    /// that the list shows. `None` if the container no longer exists. After `deadline` no container is inspected; the
-    /// next listing continues from there.
+    /// Returns the state of a listed container, or `None` if the container no longer exists.
+    ///
+    /// Uses the cached state if it is valid, and otherwise runs `inspection`. If the inspection fails or `deadline`
+    /// passes, derives the state from `summary`. Containers skipped because of `deadline` are inspected in the next
+    /// listing.
     pub(super) async fn get_or_inspect(
         &self,
         id: &str,
@@ -82,14 +84,14 @@ impl States {
             }
         }
         let inspect_deadline = Instant::now() + INSPECT_TIMEOUT;
-        let answer = timeout_at(inspect_deadline.min(deadline), inspection).await;
-        if answer.is_err() && deadline < inspect_deadline {
+        let result = timeout_at(inspect_deadline.min(deadline), inspection).await;
+        if result.is_err() && deadline < inspect_deadline {
             return Some(state_from_summary(listed, summary));
         }
-        let answer = answer.unwrap_or_else(|_| Err("no answer".to_owned()));
-        let (state, backoff) = match answer {
-            // If the container has ended since it was listed, the next listing shows another state, so this one is not
-            // used for long.
+        let result = result.unwrap_or_else(|_| Err("no answer".to_owned()));
+        let (state, backoff) = match result {
+            // The container may have ended since it was listed. Then the next listing shows another state, which
+            // invalidates this cache entry.
             Ok(state) => (state?, None),
             Err(error) => {
                 let backoff = Backoff::after(backoff);
@@ -118,7 +120,8 @@ pub(super) fn created_at(summary: &ContainerSummary) -> Timestamp {
     Timestamp::from_second(seconds).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-/// The state as far as the list shows it. Its only time is that of the creation.
+/// Derives a state from the container's entry in Docker's list. The entry has only the creation time, so that time is
+/// also used as the start or end time.
 fn state_from_summary(listed: Listed, summary: &ContainerSummary) -> ContainerState {
     match listed {
         Listed::CREATED | Listed::EMPTY => ContainerState::Created,
@@ -139,7 +142,7 @@ fn state_from_summary(listed: Listed, summary: &ContainerSummary) -> ContainerSt
     }
 }
 
-/// The exit code in `Exited (137) 2 minutes ago`.
+/// Parses the exit code from a status text such as `Exited (137) 2 minutes ago`.
 fn exit_code(summary: &ContainerSummary) -> Option<i32> {
     let (_, rest) = summary.status.as_deref()?.split_once('(')?;
     rest.split_once(')')?.0.parse().ok()
@@ -204,19 +207,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_failed_inspection_falls_back_to_the_listed_exit_code() {
         let states = States::default();
-        let refused = || async { Err("layer does not exist".to_owned()) };
+        let failed_inspection = || async { Err("layer does not exist".to_owned()) };
         let listed = summary(Listed::EXITED, "Exited (3) 2 minutes ago");
         match states
-            .get_or_inspect("a", &listed, listing_deadline(), refused())
+            .get_or_inspect("a", &listed, listing_deadline(), failed_inspection())
             .await
         {
             Some(ContainerState::Exited(exit)) => assert_eq!(exit.code, 3),
             other => panic!("{other:?}"),
         }
-        let gone = async { Ok(None) };
+        let removed_container = async { Ok(None) };
         assert_eq!(
             states
-                .get_or_inspect("b", &listed, listing_deadline(), gone)
+                .get_or_inspect("b", &listed, listing_deadline(), removed_container)
                 .await,
             None
         );
@@ -241,8 +244,8 @@ mod tests {
         assert_eq!(inspected_at, [0, 1, 3, 7, 15, 31, 63, 123, 183, 243, 303]);
     }
 
-    /// Inspecting eight containers at a time for a second each would take two minutes for 1,000 containers, which is
-    /// longer than any listing may take.
+    /// Without the shared deadline, 1,000 hanging containers would delay a listing by two minutes (eight inspections at
+    /// a time, one second each). No listing may take that long.
     #[tokio::test(start_paused = true)]
     async fn many_hanging_containers_delay_a_listing_by_seconds_only() {
         let states = States::default();

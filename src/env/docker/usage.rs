@@ -10,14 +10,14 @@ use crate::agent::{PodUsage, Usage};
 use crate::env::cgroup_usage;
 
 /// The usage of each pod that has a running container.
-pub(super) fn of_pods(summaries: &[ContainerSummary]) -> Vec<PodUsage> {
+pub(super) fn read_pods(summaries: &[ContainerSummary]) -> Vec<PodUsage> {
     let mut pods: BTreeMap<String, BTreeMap<String, Usage>> = BTreeMap::new();
     for summary in summaries {
         let labels = summary.labels.as_ref();
         let identity = Identity::parse(|key| labels.and_then(|labels| labels.get(key)));
         let is_running = summary.state == Some(ContainerSummaryStateEnum::RUNNING);
         let id = summary.id.as_ref().filter(|_| is_running);
-        if let (Some(identity), Some(usage)) = (identity, id.and_then(|id| of_container(id)))
+        if let (Some(identity), Some(usage)) = (identity, id.and_then(|id| read_container(id)))
             && let Role::Container { name, .. } = identity.role
         {
             pods.entry(identity.pod.uid)
@@ -25,13 +25,14 @@ pub(super) fn of_pods(summaries: &[ContainerSummary]) -> Vec<PodUsage> {
                 .insert(name, usage);
         }
     }
-    let all = pods.into_iter();
-    all.map(|(uid, containers)| PodUsage { uid, containers })
+    let pods = pods.into_iter();
+    pods.map(|(uid, containers)| PodUsage { uid, containers })
         .collect()
 }
 
-/// The usage of a container's cgroup, at the path that either of the engine's cgroup drivers uses.
-pub(super) fn of_container(id: &str) -> Option<Usage> {
+/// Reads the usage of a container's cgroup. Tries the paths of both of Docker's cgroup drivers, `cgroupfs` and
+/// `systemd`.
+pub(super) fn read_container(id: &str) -> Option<Usage> {
     let root = Path::new("/sys/fs/cgroup");
     let groups = [
         format!("docker/{id}"),

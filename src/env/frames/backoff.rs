@@ -10,8 +10,8 @@ pub const BACKOFF_MS_MIN: u64 = 100;
 /// The longest wait. A peer that comes back is found within this time.
 pub const BACKOFF_MS_MAX: u64 = 5_000;
 
-/// Waits that double from [`BACKOFF_MS_MIN`] to [`BACKOFF_MS_MAX`]. Each is random, in the upper half of its range, so
-/// that nodes that lost the same peer at once do not all reconnect at once.
+/// Generates reconnect delays. The upper limit doubles from [`BACKOFF_MS_MIN`] to [`BACKOFF_MS_MAX`]. Each delay is a
+/// random value between half the limit and the limit, so nodes that lost the same peer do not all reconnect at once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Backoff {
     ceiling_ms: u64,
@@ -26,7 +26,7 @@ impl Default for Backoff {
 }
 
 impl Backoff {
-    /// The next wait.
+    /// Returns the next delay, and doubles the limit.
     pub fn wait(&mut self, entropy: &mut dyn RngCore) -> Duration {
         let ceiling = self.ceiling_ms;
         self.ceiling_ms = (2 * ceiling).min(BACKOFF_MS_MAX);
@@ -45,7 +45,7 @@ mod tests {
     use crate::env::entropy::Entropy;
 
     #[test]
-    fn doubles_with_jitter_up_to_the_bound_and_resets() {
+    fn the_delay_doubles_up_to_the_limit_and_can_be_reset() {
         let mut entropy = Entropy::from_seed(1);
         let mut backoff = Backoff::default();
         let mut ceiling = BACKOFF_MS_MIN;
@@ -53,7 +53,7 @@ mod tests {
             let wait = backoff.wait(&mut entropy).as_millis() as u64;
             assert!(
                 (ceiling / 2..=ceiling).contains(&wait),
-                "{wait} of {ceiling}"
+                "a delay of {wait} ms does not fit the limit of {ceiling} ms"
             );
             ceiling = (2 * ceiling).min(BACKOFF_MS_MAX);
         }

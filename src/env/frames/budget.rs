@@ -1,4 +1,4 @@
-//! [`Budget`]: limits the memory for unfinished messages of all connections of a node together.
+//! [`Budget`]: limits the total memory that a node's connections use for unfinished (partly received) messages.
 //!
 //! `FRAME_BYTES_MAX` limits each connection, but thousands of connections with 8 MB each would still use up a machine's
 //! memory.
@@ -6,11 +6,11 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// The most bytes of unfinished messages of all connections. Frames are decoded as soon as they are complete, so
-/// ordinary peers have only a few unfinished ones at a time.
+/// The limit for the total size of unfinished messages. Frames are decoded as soon as they are complete, so ordinary
+/// peers stay far below this limit.
 pub const UNFINISHED_BYTES_MAX: usize = 256 << 20;
 
-/// The sum for all connections of a listener. Clones share it.
+/// Counts the bytes of unfinished messages over all connections of a listener. Clones share the same count.
 #[derive(Clone, Debug, Default)]
 pub struct Budget(Rc<Totals>);
 
@@ -20,7 +20,7 @@ struct Totals {
     connections: Cell<usize>,
 }
 
-/// One connection's part of the budget. Invariant: `bytes` is included in the sum.
+/// One connection's part of the budget. Invariant: `bytes` is included in `totals.bytes`.
 #[derive(Debug)]
 pub(super) struct Share {
     totals: Rc<Totals>,
@@ -36,8 +36,8 @@ impl Budget {
 }
 
 impl Share {
-    /// Sets how many bytes this connection holds. Returns false if the budget is exceeded and this connection holds
-    /// more than an equal share: then it must be closed.
+    /// Sets how many bytes this connection holds. Returns false if the caller must close the connection. That is the
+    /// case when the budget is exceeded and this connection holds more than an equal share of it.
     pub(super) fn hold(&mut self, bytes: usize) -> bool {
         let total = self.totals.bytes.get() - self.bytes + bytes;
         self.totals.bytes.set(total);
@@ -61,16 +61,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connection_that_holds_most_is_closed() {
+    fn the_connection_that_holds_the_most_bytes_is_closed() {
         let budget = Budget::default();
         let (mut greedy, mut modest) = (budget.share(), budget.share());
         assert!(greedy.hold(UNFINISHED_BYTES_MAX));
-        assert!(modest.hold(1_000), "it holds less than its share");
+        assert!(modest.hold(1_000), "a connection below its share should stay open");
         assert!(!greedy.hold(UNFINISHED_BYTES_MAX));
         drop(greedy);
         assert!(
             modest.hold(UNFINISHED_BYTES_MAX),
-            "no other connection is left"
+            "the only connection should be allowed the whole budget"
         );
         drop(modest);
         assert_eq!(budget.0.bytes.get(), 0);

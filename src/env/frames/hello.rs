@@ -1,7 +1,7 @@
 //! The handshake of a connection: one message each way, with timeouts.
 //!
-//! The side that connects sends first, so that the other side can check the message before it answers. The messages'
-//! content is up to the callers; this file adds a preamble that identifies the protocol.
+//! The side that connects sends first, so that the other side can check the message before it answers. The callers
+//! define the content of the messages. This module only adds a preamble that identifies the protocol.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ pub const HELLO_MS_MAX: u64 = 2_000;
 /// The most bytes of a handshake message.
 pub const HELLO_BYTES_MAX: usize = 64 << 10;
 
-/// Name and version of the protocol. It is neither the header of a valid frame, nor the start of HTTP or TLS.
+/// The name and version of the protocol. These bytes cannot be mistaken for a frame header, or for the start of HTTP
+/// or TLS.
 const PREAMBLE: [u8; 8] = *b"\xffkagero\x02";
 
 /// Sends a handshake message.
@@ -26,21 +27,21 @@ pub async fn write_hello<H: Serialize>(
     stream: &mut BoxStream,
     hello: &H,
 ) -> Result<(), ConnectionError> {
-    let mut out = Vec::from(PREAMBLE);
-    out.extend([0; HEADER_BYTES]);
-    rmp_serde::encode::write_named(&mut out, hello)
+    let mut buffer = Vec::from(PREAMBLE);
+    buffer.extend([0; HEADER_BYTES]);
+    rmp_serde::encode::write_named(&mut buffer, hello)
         .map_err(|error| ConnectionError::Unwritable(error.to_string()))?;
     let start = PREAMBLE.len() + HEADER_BYTES;
-    let bytes = check_size(out.len() - start)?;
-    out[PREAMBLE.len()..start].copy_from_slice(&(bytes as u32).to_be_bytes());
+    let bytes = check_size(buffer.len() - start)?;
+    buffer[PREAMBLE.len()..start].copy_from_slice(&(bytes as u32).to_be_bytes());
     let write = async {
-        stream.write_all(&out).await?;
+        stream.write_all(&buffer).await?;
         Ok(stream.flush().await?)
     };
     with_timeout(HELLO_MS_MAX, write).await
 }
 
-/// Receives a handshake message, and reads no byte after it.
+/// Receives a handshake message. Any bytes after the message stay in the stream.
 pub async fn read_hello<H: DeserializeOwned>(stream: &mut BoxStream) -> Result<H, ConnectionError> {
     let read = async {
         let mut preamble = [0; PREAMBLE.len()];

@@ -1,6 +1,6 @@
-//! [`Inbox`]: the receiving half of a connection. It reads only when polled, so a busy owner slows the peer down
-//! instead of filling a queue. If the owner does not poll for the whole timeout and the sockets' buffers are full, the
-//! peer counts this side as silent.
+//! [`Inbox`]: the receiving half of a connection. It reads only when polled, so a busy caller slows the peer down
+//! instead of filling a queue. If the caller stops polling, the sockets' buffers fill up and the peer's writes block.
+//! When they have blocked for the whole silence timeout, the peer closes the connection.
 //!
 //! An idle inbox holds no buffer, because a node may have thousands of idle connections.
 
@@ -29,18 +29,19 @@ use super::{
 /// Bytes read at once.
 const READ_BYTES: usize = 16 << 10;
 
-/// The receiving half of a connection, a `Stream`. Ends with `None` after a farewell, after an error, and when the
-/// [`Outbox`](super::Outbox) was dropped. Dropping it closes the connection.
+/// The receiving half of a connection, as a `Stream` of messages. The stream ends after the peer's farewell (its
+/// closing frame), after an error, or when the [`Outbox`](super::Outbox) is dropped. Dropping the inbox closes the
+/// connection.
 pub struct Inbox<R> {
     read: Option<ReadHalf<BoxStream>>,
     buffer: BytesMut,
     /// The most bytes of one frame.
     bytes_max: usize,
-    /// The most values in one message, if this peer has a lower limit than the default.
+    /// The maximum number of MessagePack values in one message. `None` means the default limit.
     values_max: Option<usize>,
     share: Share,
-    /// The timeout for the peer's silence, kept between polls. It fires only after the runtime has checked the sockets
-    /// once more, so an owner that was busy for longer than the timeout still receives what has arrived since.
+    /// The timer for the peer's silence, kept between polls. It fires only after tokio has checked the sockets once
+    /// more. So a caller that was busy for longer than the timeout still receives the data that arrived meanwhile.
     deadline: Option<Pin<Box<Sleep>>>,
     shared: Rc<Shared>,
     timeouts: Timeouts,
@@ -67,13 +68,13 @@ impl<R> Inbox<R> {
         }
     }
 
-    /// Lowers the limit for a frame, for a peer that is not trusted. A larger one ends the connection before it is read.
+    /// Lowers the maximum frame size, for an untrusted peer. A larger frame closes the connection, and is not read.
     pub fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = self.bytes_max.min(bytes_max);
     }
 
-    /// Lowers the limit for the values in a message, for an untrusted peer that may send large frames. Decoding one
-    /// value can take a microsecond.
+    /// Lowers the maximum number of MessagePack values in a message, for an untrusted peer that may send large frames.
+    /// This limits CPU time, because decoding one value can take a microsecond.
     pub fn limit_values(&mut self, values_max: usize) {
         self.values_max = Some(values_max);
     }
@@ -83,7 +84,7 @@ impl<R> Inbox<R> {
         self.share.hold(0);
         self.deadline = None;
         if let Some(read) = self.read.take() {
-            self.shared.return_reader(read);
+            self.shared.release_read_half(read);
             self.shared.close(phase);
         }
     }

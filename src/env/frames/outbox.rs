@@ -1,7 +1,7 @@
 //! [`Outbox`]: the sending half of a connection. It is a bounded queue of encoded frames, with a task that writes them.
 //!
-//! `send` never waits. If the queue is full, the message is refused: Raft tolerates lost messages, and only the sender
-//! knows which ones are worth resending. The task writes everything that is queued in one batch.
+//! `send` never waits. If the queue is full, the message is refused. Raft tolerates lost messages, and only the caller
+//! knows which messages are worth resending. The task writes all queued frames in one batch.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -23,18 +23,20 @@ use super::{
 };
 use crate::env::timers;
 
-/// The most messages in the queue: a burst from one turn of the event loop. If there are more, the peer cannot keep up.
+/// The maximum number of queued messages. It is enough for a burst from one turn of the event loop. A longer queue
+/// means that the peer cannot keep up.
 pub const OUTBOX_MESSAGES_MAX: usize = 4_096;
 
-/// The most bytes in the queue, with those that are being written. Twice the largest frame, so that one always fits.
+/// The maximum number of queued bytes, including the bytes that are being written. It is twice the largest frame, so
+/// that a frame can be queued while another frame is being written.
 pub const OUTBOX_BYTES_MAX: usize = 2 * (FRAME_BYTES_MAX + HEADER_BYTES);
 
-/// [`Outbox::send_when_ready`] waits until no more bytes than this are unsent: enough to keep the connection busy,
-/// without much memory.
+/// [`Outbox::send_when_ready`] waits until at most this many bytes are unsent. This amount keeps the connection busy
+/// without using much memory.
 pub const OUTBOX_READY_BYTES_MAX: usize = 256 << 10;
 
-/// How long a closed connection still reads and drops what the peer sends. Otherwise the kernel would answer unread
-/// bytes with a reset, which could overtake the farewell, so that the peer would count this process as dead.
+/// How long a closed connection still reads and discards incoming data. Otherwise the kernel would answer unread bytes
+/// with a TCP reset. The reset could arrive before the farewell, and the peer would think that this process has died.
 const LINGER_MS_MAX: u64 = 1_000;
 
 /// Why a message was not queued. No part of it was sent.
@@ -57,7 +59,8 @@ pub enum SendError {
     Unwritable(String),
 }
 
-/// The sending half of a connection. Dropping it sends what is queued and a farewell, then closes the connection.
+/// The sending half of a connection. When the outbox is dropped, the queued messages and a farewell (the closing frame)
+/// are still sent. Then the connection is closed.
 pub struct Outbox<S> {
     shared: Rc<Shared>,
     message: PhantomData<fn(S)>,
@@ -131,7 +134,7 @@ pub(super) struct Shared {
     phase: Cell<Phase>,
     failure: RefCell<Option<ConnectionError>>,
     reader: RefCell<Option<Waker>>,
-    returned_reader: RefCell<Option<ReadHalf<BoxStream>>>,
+    released_read_half: RefCell<Option<ReadHalf<BoxStream>>>,
 }
 
 impl Shared {
@@ -143,7 +146,7 @@ impl Shared {
             phase: Cell::new(Phase::Open),
             failure: RefCell::default(),
             reader: RefCell::default(),
-            returned_reader: RefCell::default(),
+            released_read_half: RefCell::default(),
         })
     }
 
@@ -175,15 +178,15 @@ impl Shared {
         }
     }
 
-    /// Takes the reading half from the inbox, which no longer needs it.
-    pub(super) fn return_reader(&self, read: ReadHalf<BoxStream>) {
-        *self.returned_reader.borrow_mut() = Some(read);
+    /// Hands the stream's read half from the inbox to the writing task, which needs it for [`linger`].
+    pub(super) fn release_read_half(&self, read: ReadHalf<BoxStream>) {
+        *self.released_read_half.borrow_mut() = Some(read);
         self.has_work.notify_one();
     }
 
-    async fn wait_for_reader(&self) -> ReadHalf<BoxStream> {
+    async fn wait_for_read_half(&self) -> ReadHalf<BoxStream> {
         loop {
-            if let Some(read) = self.returned_reader.take() {
+            if let Some(read) = self.released_read_half.take() {
                 return read;
             }
             self.has_work.notified().await;
@@ -195,7 +198,7 @@ impl Shared {
         self.failure.take()
     }
 
-    /// Registers the reader, to be woken when the connection ends.
+    /// Registers the waker of the task that polls the inbox. That task is woken when the connection ends.
     pub(super) fn wake_on_close(&self, reader: &Waker) {
         *self.reader.borrow_mut() = Some(reader.clone());
     }
@@ -306,7 +309,7 @@ async fn write_frames(
     with_timeout(timeouts.silence, stream.shutdown()).await
 }
 
-/// Writes all frames. Each piece has its own timeout, because a slow connection is not a dead one.
+/// Writes all frames. The timeout restarts after each partial write, so a slow connection does not count as dead.
 async fn write_all(
     stream: &mut WriteHalf<BoxStream>,
     mut frames: BytesMut,
@@ -347,10 +350,10 @@ async fn with_timeout<T>(
     }
 }
 
-/// Reads and drops what still arrives until the peer closes too, see [`LINGER_MS_MAX`].
+/// Reads and discards incoming data until the peer also closes the connection. [`LINGER_MS_MAX`] explains why.
 async fn linger(shared: &Shared) {
     let drain = async {
-        let mut read = shared.wait_for_reader().await;
+        let mut read = shared.wait_for_read_half().await;
         let mut sink = [0; 1 << 12];
         while matches!(read.read(&mut sink).await, Ok(1..)) {}
     };

@@ -4,13 +4,15 @@
 //! of JSON values, and a few KB of nested arrays overflow a thread's stack. [`check`] finds such frames in one pass,
 //! without allocating. Whether the fields have the right types is checked by serde later.
 
-/// The most arrays and maps inside each other. An object of the API has at most 128 (the limit of the JSON parser), and
-/// a forwarded request adds 9.
+/// The maximum nesting depth of arrays and maps. An API object has at most 128 levels (the limit of the JSON parser),
+/// and forwarding it in a request to another node adds 9 levels.
 pub const MESSAGE_DEPTH_MAX: usize = 144;
 
-/// The most values in one message, keys included. A frame full of the smallest log entries has half a million; a
-/// forwarded request has no more than the API accepts in a body. A value takes 32 bytes as JSON, and 350 on average in
-/// the worst case, an array of maps with one member each.
+/// The maximum number of values in one message, including map keys.
+///
+/// Valid messages stay below this limit. A frame full of the smallest Raft log entries has half a million values, and a
+/// forwarded request is bounded by the API's limit for request bodies. A decoded JSON value usually takes 32 bytes of
+/// memory. In the worst case, an array of maps with one entry each, it takes 350 bytes on average.
 pub const MESSAGE_VALUES_MAX: usize = 1 << 20;
 
 /// Why a message is not decoded.
@@ -66,7 +68,7 @@ pub(super) fn count_values(message: &[u8]) -> Result<usize, InvalidFrame> {
         remaining[depth] -= 1;
         match read_header(&mut rest)? {
             Header::Scalar(bytes) => drop(take(&mut rest, bytes)?),
-            // Each value has at least one byte, so a false count is found here and not after reading that many values.
+            // Each value takes at least one byte, so a count that is too large can be refused before any value is read.
             Header::Container(count) if count > rest.len() => return Err(InvalidFrame::Truncated),
             Header::Container(count) => {
                 values += count;
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn every_written_message_passes() {
+    fn every_kind_of_encoded_value_passes_the_check() {
         let long = "x".repeat(70_000);
         let many: Vec<u32> = (0..70_000).collect();
         let floats = vec![1.5; 300];
@@ -175,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn cut_off_or_too_long_message_is_refused() {
+    fn a_truncated_message_or_trailing_bytes_are_refused() {
         let message = rmp_serde::to_vec(&json!({"a": [1.5, "text", {"b": null}]})).unwrap();
         for end in 0..message.len() {
             assert_eq!(
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn false_counts_are_refused_at_their_header() {
+    fn a_count_larger_than_the_message_is_refused() {
         for marker in [0xdd, 0xdf, 0xdb, 0xc6, 0xc9] {
             let mut message = vec![marker, 0xff, 0xff, 0xff, 0xff];
             message.resize(1_000, 0);

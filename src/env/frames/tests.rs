@@ -47,11 +47,11 @@ async fn messages_arrive_in_order_both_ways() {
         let ((out_one, mut in_one), (out_other, mut in_other)) = pair();
         for n in 0..100 {
             out_one.send(&format!("to {n}")).unwrap();
-            out_other.send(&format!("fro {n}")).unwrap();
+            out_other.send(&format!("back {n}")).unwrap();
         }
         for n in 0..100 {
             assert_eq!(in_other.next().await, Some(Ok(format!("to {n}"))));
-            assert_eq!(in_one.next().await, Some(Ok(format!("fro {n}"))));
+            assert_eq!(in_one.next().await, Some(Ok(format!("back {n}"))));
         }
     })
     .await;
@@ -86,7 +86,7 @@ async fn heartbeats_keep_an_idle_connection_open() {
         assert_eq!(
             in_other.next().await,
             None,
-            "the sender's outbox was dropped"
+            "the inbox should end when the sender's outbox is dropped"
         );
         drop(out_other);
         assert_eq!(in_one.next().await, None);
@@ -116,23 +116,23 @@ async fn frequent_polling_does_not_hide_silence() {
         let ((_outbox, mut inbox), _peer) = with_raw_peer();
         let start = Instant::now();
         let step = Duration::from_millis(100);
-        let silent = loop {
+        let result = loop {
             if let Ok(received) = tokio::time::timeout(step, inbox.next()).await {
                 break received;
             }
         };
-        assert_eq!(silent, Some(Err(ConnectionError::Silent(SILENCE_TIMEOUT))));
+        assert_eq!(result, Some(Err(ConnectionError::Silent(SILENCE_TIMEOUT))));
         assert!(start.elapsed() <= SILENCE_TIMEOUT + step);
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_owner_does_not_report_its_peer_as_silent() {
+async fn a_reader_that_polls_late_does_not_report_its_peer_as_silent() {
     in_local_set(async {
         let ((_out_one, mut in_one), (out_other, _in_other)) = pair();
         let first = tokio::time::timeout(Duration::from_millis(1), in_one.next()).await;
-        assert!(first.is_err(), "nothing was sent");
+        assert!(first.is_err(), "no message should have arrived yet");
         sleep(3 * SILENCE_TIMEOUT).await;
         out_other.send(&"alive".into()).unwrap();
         assert_eq!(in_one.next().await, Some(Ok("alive".into())));
@@ -175,7 +175,7 @@ async fn eof_without_farewell_reports_the_peer_as_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_queued_before_the_end_arrive() {
+async fn messages_queued_before_closing_are_delivered() {
     in_local_set(async {
         let ((out_one, in_one), (_out_other, mut in_other)) = pair();
         let large = "x".repeat(3 * PIPE_BYTES);
@@ -190,7 +190,7 @@ async fn messages_queued_before_the_end_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn either_half_ends_the_other() {
+async fn dropping_either_half_closes_the_other_half() {
     in_local_set(async {
         let ((out_one, mut in_one), (out_other, in_other)) = pair();
         drop(in_other);
@@ -233,7 +233,7 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_then_counts_as_silent() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_outbox_limits_messages_and_recovers() {
+async fn a_full_outbox_accepts_messages_again_after_it_is_drained() {
     in_local_set(async {
         let ((outbox, _inbox), (_out_other, mut in_other)) = pair();
         let sent = (0..).take_while(|_| outbox.send(&String::new()).is_ok());
@@ -283,7 +283,8 @@ async fn bad_frames_are_errors_and_end_the_connection() {
     }
 }
 
-/// serde would decode both messages: one is deeper than any API object, the other takes 32 times its bytes in memory.
+/// serde alone would decode both messages. The first is nested deeper than any API object. The second would need 32
+/// times its encoded size in memory.
 #[tokio::test(start_paused = true)]
 async fn messages_are_bounded_in_depth_and_count() {
     let mut deep = vec![0x91; MESSAGE_DEPTH_MAX + 1];
@@ -329,7 +330,7 @@ proptest! {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_is_not_trusted_may_send_fewer_values() {
+async fn a_message_above_a_lowered_value_limit_is_refused() {
     in_local_set(async {
         let (one, mut peer) = duplex(FRAME_BYTES_MAX);
         let (_outbox, mut inbox) = open::<(), serde_json::Value>(Box::new(one));

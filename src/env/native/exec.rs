@@ -1,4 +1,4 @@
-//! Commands in containers: connects the files of `kagero-containers` to a client's channels.
+//! Runs commands in containers. Connects the pipes and terminals from `kagero-containers` to a client's channels.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,11 +14,13 @@ use tokio::net::unix::pipe;
 use tokio::sync::Semaphore;
 
 use super::{NativeRuntime, run_blocking};
-use crate::env::exec::{AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, of_stream};
+use crate::env::exec::{AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, exec_from_stream};
 use crate::env::tcp;
 
-/// Commands that start in one pod at the same time. A start takes milliseconds, but a container that stops the command
-/// holds a thread for 20 s, and 110 pods share tokio's 512 threads with all other work on files and containers.
+/// The maximum number of commands that can be starting in one pod at the same time.
+///
+/// A start normally takes milliseconds. But a container can suspend the starting command, which blocks a thread for
+/// 20 s. The limit keeps 110 such pods from using up tokio's 512 blocking threads, which other work needs too.
 const POD_STARTS_MAX: usize = 3;
 
 /// The semaphores that limit starts of commands, by the pod's UID. An entry lives as long as a start holds or awaits a
@@ -27,7 +29,7 @@ const POD_STARTS_MAX: usize = 3;
 pub(super) struct Starts(RefCell<BTreeMap<String, Weak<Semaphore>>>);
 
 impl Starts {
-    /// The semaphore of this container's pod. A container's id begins with that pod's UID (`labels.rs`).
+    /// The semaphore of this container's pod. A container's id begins with the UID of its pod (see `labels.rs`).
     fn for_container(&self, container: &str) -> Arc<Semaphore> {
         let pod = container.split('.').next().unwrap_or_default();
         let mut pods = self.0.borrow_mut();
@@ -70,7 +72,7 @@ impl NativeRuntime {
                 return Err(ExecError::NotRunning(id));
             }
             let started = parts.containers.exec(&id, &description);
-            // The thread keeps the permit, because it goes on after a probe's timeout.
+            // The blocking thread holds the permit, because the thread keeps running if the caller (a probe) times out.
             drop(permit);
             started.map_err(|error| match error {
                 StartError::Command(text) => ExecError::Command(text),
@@ -131,11 +133,11 @@ impl NativeRuntime {
             let namespace = sandbox.network();
             dial(namespace.as_deref(), port)
         });
-        exec_of_socket(dialled.await?)
+        exec_from_socket(dialled.await?)
     }
 }
 
-/// Connects to `localhost` in a network namespace, or in that of this process. It blocks.
+/// Connects to `localhost` in a network namespace. `None` means the namespace of this process. This function blocks.
 #[expect(
     clippy::disallowed_types,
     reason = "no simulation has network namespaces"
@@ -153,8 +155,8 @@ pub(in crate::env) fn dial(
     clippy::disallowed_types,
     reason = "no simulation has network namespaces"
 )]
-pub(in crate::env) fn exec_of_socket(stream: std::net::TcpStream) -> Result<Exec, ExecError> {
-    tcp::from_std(stream).map(of_stream).map_err(engine_error)
+pub(in crate::env) fn exec_from_socket(stream: std::net::TcpStream) -> Result<Exec, ExecError> {
+    tcp::from_std(stream).map(exec_from_stream).map_err(engine_error)
 }
 
 fn reader(file: OwnedFd) -> io::Result<Box<dyn AsyncRead + Unpin>> {
@@ -183,12 +185,12 @@ fn connect(mut command: kagero_containers::Exec, spec: &ExecSpec) -> io::Result<
         stderr: command.stderr.take().map(reader).transpose()?,
         resize: terminal.map(resizer),
     };
-    // A pipe receiver can wait for the readiness of any file. This file is never read.
-    let end =
+    // The exit file descriptor is not a pipe. `pipe::Receiver` is only used to wait until it becomes readable.
+    let exit_watcher =
         pipe::Receiver::from_owned_fd_unchecked(command.exit_fd().map_err(io::Error::other)?)?;
     let mut command = KillOnDrop(Some(command));
     Ok(command_io.connect(async move {
-        end.readable().await.map_err(engine_error)?;
+        exit_watcher.readable().await.map_err(engine_error)?;
         command.wait()
     }))
 }
@@ -199,7 +201,7 @@ pub(in crate::env) fn resizer(terminal: OwnedFd) -> Box<dyn Fn(TerminalSize)> {
     Box::new(move |size| drop(resize(&terminal, size.rows, size.columns)))
 }
 
-/// Kills its command when dropped, on a thread that may wait for its end.
+/// Kills the command when dropped. The kill runs on a blocking thread, because it waits until the command has exited.
 struct KillOnDrop(Option<kagero_containers::Exec>);
 
 impl KillOnDrop {
@@ -230,6 +232,6 @@ mod tests {
         assert!(take("b.c0.0").is_some());
         drop(held);
         assert!(take("a.c0.0").is_some());
-        assert_eq!(starts.0.borrow().len(), 1, "idle pods are forgotten");
+        assert_eq!(starts.0.borrow().len(), 1, "idle pods should be removed");
     }
 }

@@ -10,7 +10,7 @@ use crate::agent::{ContainerSpec, PodRef, SandboxSpec};
 /// The label that holds the whole identity, as JSON.
 const LABEL: &str = "kagero.dev/identity";
 
-/// A sandbox or a container, in the agent's terms.
+/// Tells the agent which pod and which attempt (restart count) a sandbox or a container belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub(super) pod: PodRef,
@@ -75,13 +75,13 @@ impl Identity {
     }
 }
 
-/// The id of a pod's sandbox. It is the same for each start of an attempt.
+/// The id of a pod's sandbox. Starting the same attempt again gives the same id.
 pub(super) fn sandbox_id(spec: &SandboxSpec) -> String {
     format!("{}.{}", spec.pod.uid, spec.attempt)
 }
 
-/// The id of a container. It is the same for each start of an attempt, so that a second start fails instead of running
-/// twice.
+/// The id of a container. Starting the same attempt again gives the same id, so the second start fails and the
+/// container does not run twice.
 pub(super) fn container_id(spec: &ContainerSpec) -> String {
     format!("{}.{}.{}", spec.pod.uid, spec.name, spec.attempt)
 }

@@ -1,7 +1,7 @@
 //! [`NativeRuntime`]: runs containers without a container engine (`--runtime kagero`).
 //!
-//! The crates `kagero-images`, `kagero-containers` and `kagero-pod-network` do the work; this module connects them to
-//! the agent. They store everything in files and in the kernel, so a restarted agent finds it again. It needs root.
+//! This module connects the agent to the crates `kagero-images`, `kagero-containers` and `kagero-pod-network`. They
+//! keep their state in files and in the kernel, so the state survives a restart of the agent. The runtime needs root.
 
 mod exec;
 mod labels;
@@ -46,13 +46,13 @@ use crate::agent::{
     PodFiles, PodRef, PodUsage, SandboxRecord, SandboxSpec, SharedLimits, Supply, Volume,
 };
 
-pub(super) use exec::{dial, exec_of_socket, non_blocking, resizer};
+pub(super) use exec::{dial, exec_from_socket, non_blocking, resizer};
 pub use own_image::import_program;
 pub use probe::probe;
 
 /// Docker's configuration, which may have credentials for registries.
 pub const DOCKER_CONFIG: &str = "/root/.docker/config.json";
-/// The first argument with which this program starts itself to create a container.
+/// The subcommand that this program runs, as a child process, to create a container.
 pub const HELPER: &str = "container-helper";
 /// The most lines of a log that become a termination message (the kubelet's `MaxContainerTerminationMessageLogLines`).
 const MESSAGE_LINES_MAX: u64 = 80;
@@ -60,7 +60,7 @@ const MESSAGE_LINES_MAX: u64 = 80;
 const PIDS_MAX: u64 = 32_768;
 /// How often unused images are removed if the disk is nearly full.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(300);
-/// Delay before a keeper that has ended is started again.
+/// Delay before the keeper (the parent process of all containers) is restarted after it has exited.
 const KEEPER_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs containers with Kagero's built-in runtime.
@@ -186,10 +186,10 @@ impl Parts {
         Ok(parts)
     }
 
-    /// Frees the addresses and images of pods that are gone, because the machine was restarted or a start interrupted.
+    /// Frees the addresses and images that pods have leaked because of a reboot or an interrupted start.
     fn release_leaked(&self) -> io::Result<()> {
         let sandboxes = self.containers.sandboxes().map_err(io::Error::other)?;
-        // If the network cannot be opened now, a later start of the node frees them.
+        // If the network cannot be opened now, the addresses are freed at a later start of the node.
         for pod in self.network.pods().unwrap_or_default().into_keys() {
             if sandboxes.iter().all(|sandbox| sandbox.id != pod) {
                 self.network.detach(&pod)?;
@@ -207,7 +207,8 @@ impl Parts {
         Ok(())
     }
 
-    /// The name under which a container holds its images. All nodes of a machine share them.
+    /// The name under which a container holds its images. It includes the node's id, because nodes share the image
+    /// store.
     fn image_user(&self, container: &str) -> String {
         format!("{}.{container}", self.node)
     }
@@ -223,7 +224,7 @@ impl Parts {
                 id: sandbox.id.clone(),
                 pod: identity.pod,
                 attempt: identity.attempt,
-                // A sandbox without an address lost it because the node has another range now.
+                // A sandbox loses its address when the node gets another address range.
                 running: (!ips.is_empty() || sandbox.description.host_network)
                     && sandbox.is_alive(),
                 ips,
@@ -235,23 +236,23 @@ impl Parts {
             sandboxes: sandboxes.iter().filter_map(record).collect(),
             containers: containers
                 .into_iter()
-                .filter_map(|found| self.record(found))
+                .filter_map(|info| self.record(info))
                 .collect(),
         })
     }
 
-    fn record(&self, found: ContainerInfo) -> Option<ContainerRecord> {
-        let identity = Identity::parse(&found.labels)?;
+    fn record(&self, info: ContainerInfo) -> Option<ContainerRecord> {
+        let identity = Identity::parse(&info.labels)?;
         let details = identity.container?;
         let uid = &identity.pod.uid;
-        let state = match found.state {
+        let state = match info.state {
             State::Created => ContainerState::Created,
             State::Running { started_at, .. } => ContainerState::Running { started_at },
             State::Exited(exit) => {
                 let code = exit.code.unwrap_or(EXIT_CODE_UNKNOWN);
                 let mut message = self.volumes.message(uid, &details.name, identity.attempt);
                 if message.is_empty() && details.message_from_log && code != 0 {
-                    message = self.last_lines(&found.id);
+                    message = self.last_lines(&info.id);
                 }
                 let reason = match exit.code {
                     None => Some("ContainerStatusUnknown"),
@@ -268,17 +269,17 @@ impl Parts {
             }
         };
         Some(ContainerRecord {
-            id: found.id,
+            id: info.id,
             pod: identity.pod,
             name: details.name,
             attempt: identity.attempt,
             sandbox_id: details.sandbox_id,
             spec_hash: details.spec_hash,
             limits: Some(Limits {
-                cpu_shares: found.resources.cpu_shares.unwrap_or_default(),
-                cpu_quota_us: found.resources.cpu_quota_us,
-                memory_bytes: found.resources.memory_bytes,
-                shared: found.group.map(|group| SharedLimits {
+                cpu_shares: info.resources.cpu_shares.unwrap_or_default(),
+                cpu_quota_us: info.resources.cpu_quota_us,
+                memory_bytes: info.resources.memory_bytes,
+                shared: info.group.map(|group| SharedLimits {
                     cpu_shares: group.cpu_shares.unwrap_or_default(),
                     cpu_quota_us: group.cpu_quota_us,
                     memory_bytes: group.memory_bytes,
@@ -334,9 +335,9 @@ fn pids_max() -> u64 {
 /// Increments `changed` whenever a container ends. Restarts the keeper (the containers' parent process) if it ends.
 async fn watch_exits(parts: Arc<Parts>, changed: Rc<watch::Sender<u64>>) {
     loop {
-        let watching = Arc::clone(&parts);
+        let thread_parts = Arc::clone(&parts);
         let socket = run_blocking(move || {
-            let socket = watching.containers.watch()?;
+            let socket = thread_parts.containers.watch()?;
             Ok::<_, kagero_containers::Error>(socket)
         });
         let result = match socket.await {
@@ -374,7 +375,7 @@ async fn count_messages(socket: OwnedFd, changed: &watch::Sender<u64>) -> io::Re
             }
         }
     };
-    // A plain thread, because tokio would wait for one of its own blocking threads at shutdown.
+    // Not `spawn_blocking`: at shutdown, tokio would wait for this read to finish.
     std::thread::Builder::new()
         .name("keeper".to_owned())
         .spawn(read)?;
@@ -485,7 +486,7 @@ impl ContainerRuntime for NativeRuntime {
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
         let engine = |error: kagero_containers::Error| StopError::Engine(error.to_string());
         if !grace.is_zero() {
-            // No thread waits for the grace period: hundreds of containers may have one at the same time.
+            // Wait asynchronously, not on a thread: hundreds of containers may be in their grace period at once.
             let mut changed = self.changed();
             let exited = async {
                 loop {

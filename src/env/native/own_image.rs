@@ -1,4 +1,4 @@
-//! Imports an image of this program, so that the demo needs no registry.
+//! Imports a container image that holds the running `kagero` program, so that the demo needs no registry.
 
 use std::io::{self, Read};
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::env::volumes::run_blocking;
 /// The label with the hash of the program and its libraries.
 const CONTENT_LABEL: &str = "kagero.dev/content";
 
-/// Imports this program as the image `name`, unless the same build was imported before. Removes the image of another
-/// build that had this name.
+/// Imports this program as the image `name`, unless the same build was imported before. If another build had this name,
+/// the image of that build is removed.
 pub async fn import_program(
     image_dir: &Path,
     program: Program,
@@ -39,7 +39,7 @@ pub async fn import_program(
         };
         store.import_root(archive, &config, &name)?;
         match old_image.map(|image| store.remove(&image.id.to_string())) {
-            // Containers of a running cluster may still use it.
+            // Containers of a running cluster may still use the old image.
             None | Some(Ok(()) | Err(RemoveError::InUse { .. } | RemoveError::NotFound(_))) => {
                 Ok(())
             }
@@ -49,7 +49,7 @@ pub async fn import_program(
     .await
 }
 
-/// Reads pieces one after the other.
+/// Implements `Read` for an iterator of byte chunks.
 struct PieceReader<P> {
     pieces: P,
     piece: Bytes,

@@ -15,14 +15,16 @@ use crate::env::volumes::{CLOSED_MODE, VolumeStore, make_dirs};
 const HOSTS: &str = "hosts";
 const HOSTNAME: &str = "hostname";
 const RESOLV_CONF: &str = "resolv.conf";
-/// Any user of the container may read them.
+/// The mode of these files. Any user in the container may read them.
 const MODE: u32 = 0o644;
 /// The file in which systemd-resolved lists its upstream name servers. With systemd-resolved, `/etc/resolv.conf` names
 /// only a local address that pods cannot reach.
 const SYSTEMD_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
-/// The pod directory that holds these files. It is on disk, because containers may write to the files, and a full run
-/// directory would stop the node. Earlier versions used the run directory, and their pods may still be running.
+/// Returns the pod directory that holds these files.
+///
+/// The directory is on disk, because containers may write to the files and could otherwise fill the run directory (a
+/// tmpfs), which would stop the node. Pods that an earlier version started still have the files in the run directory.
 pub(in crate::env) fn locate(volumes: &VolumeStore, uid: &str) -> PathBuf {
     let in_memory = volumes.pod_dir(uid);
     if exist_in(&in_memory) {
@@ -32,13 +34,13 @@ pub(in crate::env) fn locate(volumes: &VolumeStore, uid: &str) -> PathBuf {
     }
 }
 
-/// The directory of a pod's files, in the pod's directory.
+/// The subdirectory of `pod_dir` that holds the files.
 fn directory(pod_dir: &Path) -> PathBuf {
     pod_dir.join("etc")
 }
 
-/// Writes a pod's files. `addresses` are the pod's own, and are empty on the host's network. `node` is the address of
-/// the cluster's DNS server.
+/// Writes a pod's files. `addresses` are the pod's IP addresses, and are empty if the pod uses the host's network.
+/// `node` is the node's address, where the cluster's DNS server listens.
 pub(in crate::env) fn write(
     pod_dir: &Path,
     spec: &SandboxSpec,
@@ -79,7 +81,8 @@ fn host_names(spec: &SandboxSpec) -> String {
     }
 }
 
-/// The host's `resolv.conf`, as a pod with an address of its own can use it.
+/// The host's `resolv.conf`. If it names only loopback servers, which pods cannot reach, returns the file of
+/// systemd-resolved instead.
 fn host_resolv_conf() -> String {
     let host_config = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let mut servers = host_config
@@ -96,7 +99,7 @@ pub(in crate::env) fn exist_in(pod_dir: &Path) -> bool {
     directory(pod_dir).join(HOSTS).exists()
 }
 
-/// The mounts of a pod's files, except where the pod mounts something itself.
+/// The mounts of a pod's files. Omits each path for which `is_taken` is true, because the pod mounts a volume there.
 pub(in crate::env) fn mounts(
     pod_dir: &Path,
     is_taken: impl Fn(&str) -> bool,

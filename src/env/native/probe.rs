@@ -9,7 +9,8 @@ use super::Parts;
 use crate::env::runtime::RuntimeOptions;
 use crate::env::volumes::run_blocking;
 
-/// Address ranges reserved for documentation (RFC 5737). Some machines, such as sandboxes, use one of them anyway.
+/// Address ranges reserved for documentation (RFC 5737). Some test machines use one of these ranges anyway, so the
+/// probe needs alternatives.
 const RANGES: [&str; 3] = ["192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24"];
 
 /// Uses the first range that does not overlap with the machine's own networks.
@@ -28,8 +29,9 @@ fn use_free_range(mut use_range: impl FnMut(&str) -> io::Result<()>) -> io::Resu
     result
 }
 
-/// Checks that this machine can run containers. It starts a container without a program, so every step before the exec
-/// must succeed. `run_dir` and `data_dir` must be empty directories; nothing is left in them.
+/// Checks that this machine can run containers, by starting a container whose program does not exist. The check passes
+/// if every step before the `exec` call succeeds. `run_dir` and `data_dir` must be empty directories, and are left
+/// empty.
 pub async fn probe(options: RuntimeOptions) -> io::Result<()> {
     const ID: &str = "probe";
     run_blocking(move || {
@@ -69,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_whose_own_network_is_a_range_for_documentation_can_run_containers() {
+    fn the_next_range_is_tried_if_the_first_overlaps_the_machines_network() {
         let mut tried = Vec::new();
         use_free_range(|range| {
             tried.push(range.to_owned());
@@ -91,7 +93,7 @@ mod tests {
             Err(io::Error::other("no nftables"))
         });
         assert_eq!(refused.unwrap_err().to_string(), "no nftables");
-        assert_eq!(tried, 1, "another range would not help");
+        assert_eq!(tried, 1, "only an overlap should lead to another attempt");
         let refused = use_free_range(|range| Err(overlap(range))).unwrap_err();
         assert!(refused.to_string().contains(RANGES[2]), "{refused}");
     }

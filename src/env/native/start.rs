@@ -1,4 +1,4 @@
-//! Starts sandboxes and containers: translates the agent's specs into the terms of the crates that do it.
+//! Starts sandboxes and containers. Translates the agent's specs into the types of the crate `kagero-containers`.
 //!
 //! Everything here blocks on files and the kernel, for some milliseconds.
 
@@ -31,9 +31,9 @@ impl Parts {
         now: Timestamp,
     ) -> Result<StartedSandbox, SandboxError> {
         let id = sandbox_id(spec);
-        // An interrupted start may have left one.
+        // An interrupted start may have left a sandbox with this id.
         self.remove_sandbox(&id).map_err(sandbox_error)?;
-        // This may fail, so it is done before a range of user ids is allocated.
+        // Compute the host name first. If that failed after the allocation below, the range of user ids would leak.
         let hostname = spec.kernel_hostname().map_err(SandboxError::Engine)?;
         let description = SandboxDescription {
             first_user: self
@@ -69,7 +69,7 @@ impl Parts {
         }
     }
 
-    /// Gives a sandbox its addresses and its ports on the host; none on the host's network.
+    /// Gives a sandbox its addresses and publishes its host ports. Returns no addresses if it uses the host's network.
     fn connect(&self, sandbox: &Sandbox, spec: &SandboxSpec) -> Result<Vec<IpAddr>, SandboxError> {
         let Some(namespace) = sandbox.network() else {
             return Ok(Vec::new());
@@ -120,7 +120,7 @@ impl Parts {
             started.map_err(start_error)
         });
         if started.is_err() {
-            // If this fails, the images are only protected from removal until the node's next start.
+            // If the release fails, the images cannot be removed until the node restarts, which is harmless.
             let _ = self.images.release(&self.image_user(&id));
         }
         let started_at = match started? {
@@ -134,12 +134,12 @@ impl Parts {
     pub(super) fn resize_container(&self, id: &str, limits: Limits) -> Result<(), ResizeError> {
         let usage = self.containers.usage(id).unwrap_or_default();
         ResizeError::check_memory_limit(limits.memory_bytes, usage.memory_bytes)?;
-        let engine = |error: kagero_containers::Error| ResizeError::Engine(error.to_string());
+        let engine_error = |error: kagero_containers::Error| ResizeError::Engine(error.to_string());
         let shared = limits.shared.as_ref().map(pod_resources);
-        let limit_pod = || {
+        let set_pod_limit = || {
             let shared = shared.iter();
             let mut limited = shared.map(|shared| self.containers.limit_group(id, shared));
-            limited.try_for_each(|limited| limited.map_err(engine))
+            limited.try_for_each(|limited| limited.map_err(engine_error))
         };
         if let Some(shared) = &shared {
             let usage = self.containers.group_usage(id).unwrap_or_default();
@@ -147,15 +147,15 @@ impl Parts {
         }
         // With cgroup v1 a container cannot have more CPU than its pod. So the pod's limit is changed first when it
         // grows, and last when it shrinks.
-        let is_pod_limited = limit_pod().is_ok();
+        let is_pod_limit_set = set_pod_limit().is_ok();
         let resources = Resources {
             cpu_shares: Some(limits.cpu_shares),
             cpu_quota_us: limits.cpu_quota_us,
             memory_bytes: limits.memory_bytes,
             pids: None,
         };
-        self.containers.limit(id, &resources).map_err(engine)?;
-        if is_pod_limited { Ok(()) } else { limit_pod() }
+        self.containers.limit(id, &resources).map_err(engine_error)?;
+        if is_pod_limit_set { Ok(()) } else { set_pod_limit() }
     }
 
     fn description(
@@ -176,7 +176,7 @@ impl Parts {
             };
             namespaces.pid = NamespaceChoice::Join(format!("/proc/{pid}/ns/pid").into());
         }
-        // The image's own variables override this one.
+        // `HOSTNAME` is only set if the image does not set it.
         let variables = &image.config.env;
         let sets_hostname = variables
             .iter()
@@ -269,7 +269,7 @@ impl Parts {
         let resolved = self.volumes.resolve(uid, mount)?;
         let source = match &mount.source {
             agent::MountSource::Volume(name) if !mount.sub_path.is_empty() => MountSource::Below {
-                // Resolved again while the container starts, so another container cannot redirect it.
+                // The sub-path is resolved again while the container starts, so another container cannot redirect it.
                 directory: self.volumes.path(uid, name),
                 path: mount.sub_path.clone().into(),
             },

@@ -11,8 +11,8 @@ use crate::agent::{PodUsage, Usage};
 use crate::env::trees;
 
 impl Parts {
-    /// The bytes that each container of these pods has written, including its log. Containers that cannot be listed now
-    /// are omitted.
+    /// The bytes that each container has written, including its log, by pod UID and container name. Only the pods in
+    /// `uids` are measured. Returns an empty map if the containers cannot be listed.
     pub(super) fn disk_usage(&self, uids: &[String]) -> BTreeMap<String, BTreeMap<String, u64>> {
         let mut pods: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
         for listed in self.containers.list().unwrap_or_default() {

@@ -1,4 +1,5 @@
-//! [`UserRanges`]: gives each pod users and groups of its own on the host, so that root in a pod has no rights outside of it.
+//! [`UserRanges`]: gives each pod its own range of the host's user and group ids. So the root user of a pod has no
+//! rights outside of that pod.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,13 +11,13 @@ use crate::env::machine::kernel_at_least;
 use crate::env::runtime::RuntimeOptions;
 
 /// The most pods with their own user ids on one node. This is more than the usual `--max-pods`.
-const RANGES: u32 = 256;
+const RANGES_MAX: u32 = 256;
 /// How many nodes of one machine can get separate user ids.
 const NODES_MAX: u32 = 250;
 /// The first kernel version with ID-mapped mounts of a tmpfs, which each pod needs for its `/dev/shm`.
 const KERNEL_MIN: (u32, u32) = (6, 3);
 
-/// The first user ids of the ranges that a node's pods have.
+/// Allocates ranges of user ids to a node's pods. A range is identified by its first user id.
 #[derive(Debug)]
 pub(super) struct UserRanges {
     first: u32,
@@ -39,14 +40,16 @@ impl UserRanges {
         let number = u32::try_from(node % u64::from(NODES_MAX)).unwrap_or_default();
         Self {
             // Lower ids belong to the host and to the ranges in `/etc/subuid`.
-            first: (1 + number) * RANGES * POD_USERS,
+            first: (1 + number) * RANGES_MAX * POD_USERS,
             used: Mutex::new(used),
             unsupported_reason,
         }
     }
 
-    /// Takes a free range for a pod; `None` if the pod gets the host's users. Fails if all ranges are in use: how well a
-    /// pod is isolated must not depend on how many others there are.
+    /// Allocates a free range for a pod, and returns its first id. Returns `None` if the pod uses the host's user ids.
+    ///
+    /// Fails if all ranges are in use. There is no fallback to the host's ids, because the isolation of a pod must not
+    /// depend on the number of other pods.
     pub(super) fn allocate(&self, requested: PodUsers) -> Result<Option<u32>, String> {
         if let Some(reason) = self.unsupported_reason {
             return requested.allow_host(reason).map(|()| None);
@@ -55,10 +58,10 @@ impl UserRanges {
             return Ok(None);
         }
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut first_ids = (0..RANGES).map(|number| self.first + number * POD_USERS);
+        let mut first_ids = (0..RANGES_MAX).map(|number| self.first + number * POD_USERS);
         let first_id = first_ids.find(|first| !used.contains(first)).ok_or_else(|| {
             format!(
-                "this node has {RANGES} pods with users of their own, and can have no more: lower --max-pods, or set \
+                "this node has {RANGES_MAX} pods with users of their own, and can have no more: lower --max-pods, or set \
                  hostUsers: true in some pods"
             )
         })?;
@@ -66,7 +69,7 @@ impl UserRanges {
         Ok(Some(first_id))
     }
 
-    /// Gives a range back.
+    /// Frees the range that begins with the user id `first`.
     pub(super) fn release(&self, first: u32) {
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         used.remove(&first);
@@ -95,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kernel_without_user_namespaces_is_noticed() {
+    fn a_kernel_without_user_namespaces_is_detected() {
         let proc = tempfile::tempdir().unwrap();
         let reason = || unsupported_reason(proc.path(), false).unwrap();
         assert!(reason().contains("CONFIG_USER_NS"));
@@ -105,15 +108,15 @@ mod tests {
     }
 
     #[test]
-    fn no_two_pods_have_the_same_users_and_one_too_many_is_refused() {
+    fn pods_get_distinct_ranges_until_no_range_is_free() {
         let ranges = UserRanges {
             first: POD_USERS,
             used: Mutex::new([POD_USERS].into()),
             unsupported_reason: None,
         };
         let take = || ranges.allocate(PodUsers::OwnIfPossible);
-        let taken: BTreeSet<_> = (1..RANGES).map(|_| take().unwrap().unwrap()).collect();
-        assert_eq!(taken.len(), RANGES as usize - 1, "one range was in use");
+        let taken: BTreeSet<_> = (1..RANGES_MAX).map(|_| take().unwrap().unwrap()).collect();
+        assert_eq!(taken.len(), RANGES_MAX as usize - 1, "the ranges should be distinct");
         assert!(take().unwrap_err().contains("lower --max-pods"));
         assert_eq!(ranges.allocate(PodUsers::Host), Ok(None));
         ranges.release(5 * POD_USERS);
@@ -121,8 +124,8 @@ mod tests {
     }
 
     #[test]
-    fn the_last_range_is_within_the_kernels_ids() {
-        let last = u64::from(NODES_MAX) * u64::from(RANGES) * u64::from(POD_USERS);
-        assert!(last + u64::from(RANGES * POD_USERS) < u64::from(u32::MAX));
+    fn the_last_range_fits_into_32_bit_user_ids() {
+        let last = u64::from(NODES_MAX) * u64::from(RANGES_MAX) * u64::from(POD_USERS);
+        assert!(last + u64::from(RANGES_MAX * POD_USERS) < u64::from(u32::MAX));
     }
 }

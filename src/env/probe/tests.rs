@@ -38,7 +38,7 @@ async fn server(answer: impl Fn(&str) -> String + 'static) -> String {
 }
 
 #[actix::test]
-async fn http_statuses_mean_what_they_mean_to_the_kubelet() {
+async fn http_statuses_are_interpreted_as_in_the_kubelet() {
     let address = server(|head| {
         let line = |status: &str| format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n");
         let path = head.split(' ').nth(1).unwrap();
@@ -66,7 +66,7 @@ async fn http_statuses_mean_what_they_mean_to_the_kubelet() {
     assert_eq!(
         probe("/moved").await,
         unhealthy,
-        "redirects to the same host are followed"
+        "a redirect to the same host should be followed"
     );
     assert!(
         matches!(probe("/gone").await, Verdict::Warned(text) if text.starts_with("Probe terminated redirects"))
@@ -95,7 +95,7 @@ async fn a_closed_port_is_reported_with_the_kubelets_message() {
 }
 
 #[actix::test]
-async fn a_server_that_does_not_answer_in_time_has_failed() {
+async fn a_probe_fails_if_the_server_does_not_answer_in_time() {
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::task::spawn_local(async move {
@@ -117,7 +117,8 @@ async fn a_server_that_does_not_answer_in_time_has_failed() {
     assert!(matches!(grpc, Verdict::Failed(text) if text.starts_with("timeout")));
 }
 
-/// A gRPC server that serves only the health of `ill` (not serving), `well` and the whole server.
+/// Starts a gRPC health server, and returns its address. The service `well` and the whole server (`""`) are healthy.
+/// The service `ill` is unhealthy. Any other service gets the status UNIMPLEMENTED.
 async fn grpc_server() -> String {
     let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -125,7 +126,7 @@ async fn grpc_server() -> String {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             let mut connection = h2::server::handshake(stream).await.unwrap();
-            while let Some(Ok((request, mut answer))) = connection.accept().await {
+            while let Some(Ok((request, mut responder))) = connection.accept().await {
                 assert_eq!(request.uri().path(), "/grpc.health.v1.Health/Check");
                 tokio::task::spawn_local(async move {
                     let request_body = request.into_body().data().await.unwrap().unwrap();
@@ -138,10 +139,10 @@ async fn grpc_server() -> String {
                         hyper::Response::builder().header("content-type", "application/grpc");
                     if state == 0 {
                         let head = head.header("grpc-status", "12").body(()).unwrap();
-                        answer.send_response(head, true).unwrap();
+                        responder.send_response(head, true).unwrap();
                         return;
                     }
-                    let mut body = answer.send_response(head.body(()).unwrap(), false).unwrap();
+                    let mut body = responder.send_response(head.body(()).unwrap(), false).unwrap();
                     let frame = Bytes::from(vec![0, 0, 0, 0, 2, 8, state]);
                     body.send_data(frame, false).unwrap();
                     let mut trailers = HeaderMap::new();

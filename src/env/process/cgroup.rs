@@ -1,8 +1,9 @@
 //! cgroup limits for plain processes, v1 and v2. Without write access to cgroups there are no limits.
 //!
-//! An `exec` command enters its cgroup right after it was started, because running code between fork and exec needs
-//! `unsafe`. Any processes that it has started by then are in its process group, and are moved with it. Only CPU and
-//! memory are limited.
+//! Only CPU and memory are limited.
+//!
+//! An `exec` command is moved into its cgroup right after it has started, because running code between fork and exec
+//! would need `unsafe`. The command may already have children by then, so its whole process group is moved.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +17,7 @@ use crate::agent::{CPU_PERIOD_US, Limits, Usage};
 
 /// Where the kernel mounts cgroups.
 const ROOT: &str = "/sys/fs/cgroup";
-/// The cgroup that contains those of all containers.
+/// The parent cgroup of all containers' cgroups.
 const PARENT: &str = "kagero";
 
 /// The version of cgroups that can be used.
@@ -100,18 +101,18 @@ impl Cgroups {
         Ok(())
     }
 
-    /// Moves a process group into the cgroup. Only an error for the group's leader is returned, because the other
-    /// processes may end meanwhile.
-    pub(super) fn enter(self, id: &str, leader: i32) -> io::Result<()> {
+    /// Moves a process group into the cgroup. Fails only if the group's leader cannot be moved. Errors for the other
+    /// processes are ignored, because those processes may have exited meanwhile.
+    pub(super) fn move_process_group(self, id: &str, leader: i32) -> io::Result<()> {
         let dirs = self.dirs(id);
-        let enter = |pid: i32| {
+        let move_process = |pid: i32| {
             let mut procs = dirs.iter().map(|dir| dir.join("cgroup.procs"));
             procs.try_for_each(|procs| fs::write(procs, pid.to_string()))
         };
-        let entered = enter(leader);
+        let leader_result = move_process(leader);
         let mut seen = BTreeSet::from([leader]);
         if dirs.is_empty() {
-            return entered;
+            return leader_result;
         }
         loop {
             let all = procfs::process::all_processes().into_iter().flatten();
@@ -126,10 +127,10 @@ impl Cgroups {
             }
             // Children that these processes start after the move are in the cgroup automatically.
             for pid in new_pids {
-                let _ = enter(pid);
+                let _ = move_process(pid);
             }
         }
-        entered
+        leader_result
     }
 
     /// The cgroup's usage; `None` if there is no cgroup.

@@ -1,7 +1,8 @@
-//! Runs `exec` commands for a container: with the user, directory and environment of its process, and in its cgroup.
+//! Runs `exec` commands for a container. A command gets the user, working directory, environment and cgroup of the
+//! container's main process.
 //!
-//! The environment is read from `/proc`, because it is not saved. Some programs overwrite their environment there to
-//! show a process title; `exec` commands then get only a part of it.
+//! The environment is read from `/proc`, because the runtime does not save it. Some programs overwrite that memory to
+//! show a process title. `exec` commands then get only a part of the environment.
 
 use std::io;
 use std::process::Stdio;
@@ -51,8 +52,8 @@ pub(super) fn start(
     let started = command.spawn();
     let mut child =
         started.map_err(|error| ExecError::Command(format!("exec {program:?}: {error}")))?;
-    // Closes our copies of the terminal's other side, because a read only sees the end of file once all copies are
-    // closed.
+    // Dropping `command` closes this process's copies of the child's side of the terminal. A read from the terminal
+    // only sees EOF once all those copies are closed.
     drop(command);
     let process = child.id().and_then(|pid| i32::try_from(pid).ok());
     let process = process.and_then(Process::of);
@@ -69,7 +70,7 @@ pub(super) fn start(
         has_ended: false,
     };
     // A process that has already ended cannot be moved into the cgroup.
-    if let Err(error) = cgroups.enter(id, process.pid)
+    if let Err(error) = cgroups.move_process_group(id, process.pid)
         && process.is_alive()
     {
         return Err(engine_error(error));
@@ -101,7 +102,7 @@ fn inherit_from(process: Process, command: &mut Command) -> io::Result<()> {
     Ok(())
 }
 
-/// A command, which is killed with its process group when this is dropped before its end.
+/// A running command. If this value is dropped before the command exits, the command's process group is killed.
 struct Running {
     process: Process,
     child: Child,

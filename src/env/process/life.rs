@@ -1,5 +1,7 @@
-//! The lifecycle of a process, from its start until its exit is saved. Its parent is the node's keeper, a separate
-//! process that collects exit codes even while no agent runs.
+//! The lifecycle of a container's process, from its start until its exit is saved.
+//!
+//! The parent of every such process is the node's "keeper": a separate process that collects exit codes, even while no
+//! agent is running.
 
 use std::fs;
 use std::io;
@@ -25,7 +27,7 @@ use crate::env::image_user;
 use crate::env::runtime::StartError;
 use crate::env::volumes::run_blocking;
 
-/// How often a process is polled after its keeper has died, because nothing reports its end then.
+/// How often a process is polled after the keeper has died. Without the keeper, nothing reports the process's exit.
 const ORPHAN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 impl ProcessRuntime {
@@ -58,8 +60,8 @@ impl ProcessRuntime {
         })
     }
 
-    /// Creates a container's files and its cgroup, and returns its log. The container is saved before it runs, so that
-    /// the next agent finds it even if this agent is killed.
+    /// Creates a container's files and its cgroup, and returns its log file. The container's state is saved before the
+    /// process starts, so the container is found again even if the agent is killed and restarted.
     pub(super) fn prepare(
         &self,
         directory: &ContainerDirectory,
@@ -76,7 +78,7 @@ impl ProcessRuntime {
             .mode(0o600)
             .open(directory.log())?;
         if let Some((uid, gid)) = command.user {
-            // The directory where it starts, and its log, must belong to its user.
+            // The container's user must own the default working directory and the log.
             for path in [directory.root(), directory.log()] {
                 chown(path, Some(uid), gid)?;
             }
@@ -110,7 +112,7 @@ impl ProcessRuntime {
         Ok(started.started_at)
     }
 
-    /// Waits in the background for a process to end, and saves its exit. Does nothing if it is already supervised.
+    /// Waits in the background for a process to exit, and saves the exit. Does nothing if a task already waits for it.
     pub(super) fn supervise(&self, directory: &ContainerDirectory, process: Process) {
         let shared = Rc::clone(&self.shared);
         if directory.exit().exists() || !shared.supervised.borrow_mut().insert(directory.id.clone())
@@ -121,12 +123,13 @@ impl ProcessRuntime {
         let (clock, cgroups) = (Rc::clone(&self.clock), self.cgroups);
         actix_rt::spawn(async move {
             let ended = async {
-                // An error means that there is no keeper: the process has ended, or the keeper was killed.
+                // An error means that no keeper is running: either the process has already exited, or the keeper was
+                // killed.
                 let _ = wait_until_reaped(keeper, directory.keeper_file()).await;
                 process.wait_for_exit(ORPHAN_POLL_INTERVAL).await;
             };
             log::trim_until(&directory, ended).await;
-            // A container ends with its first process, so kill what that has started.
+            // A container ends when its main process exits, so kill the remaining child processes.
             process.signal(Signal::KILL);
             cgroups.kill(&directory.id);
             log::trim_after_exit(&directory).await;
@@ -161,7 +164,7 @@ async fn wait_until_reaped(keeper: PlainProcesses, keeper_file: PathBuf) -> io::
     socket.read_to_end(&mut Vec::new()).await.map(drop)
 }
 
-/// How a process has ended. Its exit code is unknown if its keeper died before it.
+/// Reads how a process has exited. The exit code is unknown if the keeper died before the process did.
 fn read_exit(directory: &ContainerDirectory, cgroups: Cgroups, now: Timestamp) -> SavedExit {
     let Some((code, finished_at)) = PlainProcesses::exit_record(&directory.keeper_file()) else {
         return SavedExit {

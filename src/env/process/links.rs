@@ -35,8 +35,8 @@ impl ProcessRuntime {
     }
 }
 
-/// The path of a mount below the container's directory. A path that leads out of it is refused, because it would create
-/// a link among the host's own files.
+/// Joins a mount path to the container's directory `root`. Refuses a path that escapes from `root`, such as `/../etc`,
+/// because the link would be created among the host's own files.
 pub(super) fn path_inside(root: &Path, mount_path: &str) -> io::Result<PathBuf> {
     let relative = Path::new(mount_path.trim_start_matches('/'));
     let stays_inside = |part| matches!(part, Component::Normal(_) | Component::CurDir);
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_mount_leaves_its_container() {
+    fn a_mount_path_outside_the_container_is_refused() {
         let root = Path::new("/r");
         let found = path_inside(root, "/etc/./app").unwrap();
         assert_eq!(found, Path::new("/r/etc/app"));

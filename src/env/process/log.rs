@@ -1,11 +1,11 @@
-//! Container logs as files to which the processes write directly, so that they continue without the agent.
+//! Container logs. Each process writes directly to its log file, so logging continues while the agent is not running.
 //!
 //! This has three consequences:
-//! - Lines have no time of their own. With `timestamps`, existing lines get the time of the file's last change, and
-//!   followed lines the time when they were read.
-//! - `since` returns the whole file, or nothing if the file was not changed since.
-//! - A process cannot be slowed down. What it writes between two checks of its log stays in memory until the next one,
-//!   and counts towards the container's memory limit if it has one.
+//! - Lines have no timestamps of their own. If the query asks for `timestamps`, each line gets the file's modification
+//!   time at the moment when the line is read.
+//! - With `since`, the result is the whole file, or nothing if the file was not modified after that time.
+//! - There is no backpressure. The log is on a tmpfs, so everything that a process writes stays in memory until the
+//!   log is next trimmed. That memory counts towards the container's memory limit.
 #![expect(
     clippy::disallowed_methods,
     reason = "no simulation has processes of the host; freeing and searching their logs is other threads' work"
@@ -25,8 +25,8 @@ use tokio::sync::mpsc;
 use super::super::runtime::{LOG_PIECES_MAX, LogError, LogPieces, LogQuery};
 use super::state::ContainerDirectory;
 
-/// Bytes that remain of a log after it was trimmed. It is trimmed at twice this length. A multiple of the page size,
-/// because the kernel frees whole pages.
+/// The number of bytes that remain after a log is trimmed. A log is trimmed when it reaches twice this length. The
+/// value is a multiple of the page size, because the kernel frees whole pages.
 const LOG_BYTES_KEPT: u64 = 4 << 20;
 /// How often the length of a running container's log is checked, with one `fstat`.
 const TRIM_INTERVAL: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The largest page size, in bytes. Only whole pages can be freed.
 const PAGE_BYTES: u64 = 64 << 10;
 
-/// Trims a log whenever it is too long, until the process that writes it has ended (`ended`).
+/// Trims a log whenever it is too long, until the future `ended` completes. Returns the output of `ended`.
 pub(super) async fn trim_until<T>(
     directory: &ContainerDirectory,
     ended: impl Future<Output = T>,
@@ -47,7 +47,7 @@ pub(super) async fn trim_until<T>(
         let mut trimmed_length = 0;
         loop {
             tokio::time::sleep(TRIM_INTERVAL).await;
-            // Check further only if it has grown. A missing log was removed with its container.
+            // Trim only if the log has grown since the last trim. A missing log was removed with its container.
             let Ok(current_length) = fs::metadata(&log).map(|meta| meta.len()) else {
                 continue;
             };
@@ -86,11 +86,11 @@ async fn trim_in_background(log: PathBuf) {
     }
 }
 
-/// Frees the older part of a log that is too long. Nothing is copied, and what is written meanwhile is kept.
+/// Frees the older part of a log that is too long, by punching a hole into the file. Concurrent writes are not lost.
 fn trim_if_long(log: &Path) -> io::Result<()> {
     let mut file = fs::OpenOptions::new().read(true).write(true).open(log)?;
     let length = file.metadata()?.len();
-    let start = first_data(&mut file)?;
+    let start = first_data_offset(&mut file)?;
     if length - start <= 2 * LOG_BYTES_KEPT {
         return Ok(());
     }
@@ -104,7 +104,7 @@ fn trim_if_long(log: &Path) -> io::Result<()> {
 }
 
 /// The position of the first byte that was not freed; the file's end if there is none.
-fn first_data(file: &mut fs::File) -> io::Result<u64> {
+fn first_data_offset(file: &mut fs::File) -> io::Result<u64> {
     match rustix::fs::seek(&*file, rustix::fs::SeekFrom::Data(0)) {
         Ok(start) => Ok(start),
         Err(Errno::NXIO) => Ok(file.metadata()?.len()),
@@ -114,7 +114,7 @@ fn first_data(file: &mut fs::File) -> io::Result<u64> {
     }
 }
 
-/// Streams a log. `is_running` tells whether a follower must wait for more.
+/// Streams a log. If the query follows the log, the stream waits for new lines as long as `is_running` returns true.
 pub(super) fn open(
     directory: &ContainerDirectory,
     query: LogQuery,
@@ -127,18 +127,18 @@ pub(super) fn open(
         let (path, owned_query) = (log.clone(), query.clone());
         // Searching for lines may read the whole file.
         let found = tokio::task::spawn_blocking(move || requested_range(&path, &owned_query)).await;
-        let part = match found.map_err(io::Error::other).and_then(|found| found) {
-            Ok(part) => part,
+        let range = match found.map_err(io::Error::other).and_then(|found| found) {
+            Ok(range) => range,
             // If the receiver is gone, nobody needs the error.
             Err(error) => return drop(sender.send(Err(log_error(error))).await),
         };
         let mut reader = Reader {
             path: log,
-            offset: part.start,
+            offset: range.start,
             timestamps: query.timestamps,
             at_line_start: true,
         };
-        let end = if query.follow { u64::MAX } else { part.end };
+        let end = if query.follow { u64::MAX } else { range.end };
         if let Err(error) = stream(&mut reader, end, is_running, &sender).await {
             drop(sender.send(Err(log_error(error))).await);
         }
@@ -159,10 +159,10 @@ fn requested_range(path: &Path, query: &LogQuery) -> io::Result<ByteRange> {
     if query.since.is_some_and(|since| modified(&file) < since) {
         return Ok(ByteRange { start: end, end });
     }
-    let mut first = first_data(&mut file)?;
+    let mut first = first_data_offset(&mut file)?;
     if first > 0 {
         // The log was trimmed in the middle of a line.
-        first = after_line(&mut file, first, end)?;
+        first = next_line_offset(&mut file, first, end)?;
     }
     let start = match query.tail_lines {
         None => first,
@@ -178,7 +178,7 @@ fn modified(file: &fs::File) -> Timestamp {
 }
 
 /// The position after the end of the line that contains `from`; `end` if the line is not complete.
-fn after_line(file: &mut fs::File, from: u64, end: u64) -> io::Result<u64> {
+fn next_line_offset(file: &mut fs::File, from: u64, end: u64) -> io::Result<u64> {
     let mut at = from;
     while at < end {
         let piece = read_at(file, at, end)?;
@@ -236,14 +236,14 @@ struct Reader {
 }
 
 impl Reader {
-    /// The next piece; empty at the end. If the file has become shorter, reading starts again at its beginning. If the
-    /// part at `offset` was freed, reading continues after it.
+    /// Returns the next piece, which is empty at the end of the log. If the file has become shorter, reading restarts
+    /// at the beginning. If the data at `offset` was trimmed, reading continues after the trimmed part.
     fn next(&mut self, end: u64) -> io::Result<Vec<u8>> {
         let mut file = fs::File::open(&self.path)?;
         if file.metadata()?.len() < self.offset {
             self.offset = 0;
         }
-        self.offset = self.offset.max(first_data(&mut file)?);
+        self.offset = self.offset.max(first_data_offset(&mut file)?);
         let piece = read_at(&mut file, self.offset, end)?;
         self.offset += piece.len() as u64;
         if !self.timestamps {
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn tail_counts_lines() {
+    fn tail_returns_the_last_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         fs::write(&path, "a\nbb\nccc\n").unwrap();
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_log_loses_its_older_part_and_nothing_of_the_newer() {
+    fn trimming_frees_the_older_part_and_keeps_the_newer_part() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
         let lines: Vec<String> = (0..2_000_000).map(|n| format!("line {n}\n")).collect();

@@ -1,5 +1,5 @@
-//! Reads a container's termination message: the file at `terminationMessagePath`, which is below the container's own
-//! directory or in a volume that is mounted there, or else the end of its log.
+//! Reads a container's termination message from the file at `terminationMessagePath`. That file is in the container's
+//! own directory, or in one of its volumes. If the file is empty, the end of the log may be used instead.
 
 use std::fs;
 use std::io;
@@ -13,21 +13,21 @@ use crate::env::volumes::beneath::{make_file, open_file};
 use crate::env::volumes::message::{read_file_tail, read_tail};
 use crate::env::volumes::{VolumeStore, make_dirs};
 
-/// The process may run as another user.
+/// The mode of the message file. All users may write to it, because the container may run as another user.
 const MODE: u32 = 0o666;
 /// The most bytes of a log that are used as a message (the kubelet's `MaxContainerTerminationMessageLogLength`).
 const LOG_BYTES_MAX: usize = 2_048;
 
 impl Location {
-    /// Finds the file's path. None if the container has no such file, or if it is below a path of the host, which
-    /// others may replace.
+    /// Locates the termination message file. Returns `None` if the container has no such file. Also returns `None` if
+    /// the file is in a `hostPath` volume, because other processes could replace that volume's directories.
     pub(super) fn of(
         volumes: &VolumeStore,
         directory: &ContainerDirectory,
         spec: &ContainerSpec,
     ) -> Option<Self> {
-        let path = below_root(spec.message_path.as_deref()?);
-        let path_below_mount = |mount: &Mount| path.strip_prefix(below_root(&mount.target)).ok();
+        let path = to_relative_path(spec.message_path.as_deref()?);
+        let path_below_mount = |mount: &Mount| path.strip_prefix(to_relative_path(&mount.target)).ok();
         let mounts = spec.mounts.iter();
         let mounts = mounts.filter_map(|mount| Some((path_below_mount(mount)?, mount)));
         let innermost = mounts.min_by_key(|(rest, _)| rest.components().count());
@@ -46,12 +46,12 @@ impl Location {
                 in_volume: false,
             },
         };
-        // The path is itself a mount, or the whole root, so it cannot be a file.
+        // A path without a file name refers to a mount point or to the root directory, so it cannot be a file.
         location.path.file_name()?;
         Some(location)
     }
 
-    /// Creates the empty file, unless something exists there.
+    /// Creates the empty message file, unless its path already exists.
     pub(super) fn make(&self, dirs_mode: u32) -> io::Result<()> {
         let file = path_inside(&self.root, &self.path.to_string_lossy())?;
         if self.in_volume {
@@ -68,7 +68,7 @@ impl Location {
     }
 }
 
-fn below_root(path: &str) -> &Path {
+fn to_relative_path(path: &str) -> &Path {
     Path::new(path.trim_start_matches('/'))
 }
 

@@ -1,12 +1,14 @@
 //! [`ProcessRuntime`]: runs containers as plain processes of the host, without a container engine.
 //!
-//! A pod uses the host's network, users and files. Its image is only a name, except for [`WEB_IMAGE`]. Nothing can be
-//! mounted at an absolute path without a namespace, so volumes are linked under a directory of the container. Its path
-//! is in `CONTAINER_SANDBOX_MOUNT_POINT`, as for HostProcess containers on Windows.
+//! A pod uses the host's network, users and files. Images are ignored, except for [`WEB_IMAGE`]. Nothing can be mounted
+//! at an absolute path without a namespace, so volumes are linked under a directory of the container. The environment
+//! variable `CONTAINER_SANDBOX_MOUNT_POINT` holds the path of that directory, as for HostProcess containers on Windows.
 //!
-//! Published ports (a process can listen on any port), capabilities, read-only root file systems and terminals are not
-//! supported, and read-only paths of the host are refused. A container ends with its first process. Without cgroups,
-//! processes that have left its process group by then are not found.
+//! This runtime does not support capabilities, read-only root file systems or terminals. It does not publish ports,
+//! because a process can listen on any port of the host. It refuses read-only `hostPath` mounts.
+//!
+//! A container ends when its main process exits, and its other processes are then killed. Without cgroups, a process
+//! survives if it has left the container's process group.
 
 mod cgroup;
 mod exec;
@@ -41,7 +43,7 @@ use self::state::{
 use super::clock::Clock;
 use super::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use super::machine::os_image;
-use super::native::{HELPER, dial, exec_of_socket};
+use super::native::{HELPER, dial, exec_from_socket};
 use super::runtime::{
     ContainerRuntime, ListError, LogError, LogPieces, LogQuery, PullError, RemoveError,
     ResizeError, RuntimeVersion, SandboxError, StartError, StartedContainer, StartedSandbox,
@@ -61,11 +63,12 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs pods as processes.
 ///
-/// Invariant: a container without an exit file is `supervised` from its start on, or from the first listing that finds it.
+/// Invariant: a container without an exit file is in `Shared::supervised`. A container is added to that set when it
+/// starts or, after a restart of the agent, when a listing first finds it.
 pub struct ProcessRuntime {
     volumes: VolumeStore,
     pods: PathBuf,
-    /// Mode of the directories above a container's own.
+    /// The permission bits of the parent directories of a container's directory.
     mode: u32,
     executable: PathBuf,
     keeper: PlainProcesses,
@@ -78,7 +81,7 @@ pub struct ProcessRuntime {
 
 #[derive(Debug)]
 struct Shared {
-    /// Ids of the containers whose end is being waited for.
+    /// The ids of the containers for which a task is waiting until they exit.
     supervised: RefCell<BTreeSet<String>>,
     changed: watch::Sender<u64>,
 }
@@ -91,7 +94,7 @@ impl ProcessRuntime {
     }
 
     /// Like [`Self::new`], for another program that links this crate, such as a test. `kagero` is the path of the
-    /// program that runs as the keeper.
+    /// program that runs as the keeper (the parent process of all containers).
     pub fn with_program(
         kagero: PathBuf,
         run_dir: &Path,
@@ -99,7 +102,7 @@ impl ProcessRuntime {
         clock: Rc<dyn Clock>,
     ) -> io::Result<Self> {
         let pods = run_dir.join("pods");
-        // Only root can run processes as other users, which must then be able to reach their files.
+        // Only root can run processes as other users. Those users must be able to pass through the directories.
         let is_root = rustix::process::geteuid().is_root();
         let mode = if is_root { PASSABLE_MODE } else { CLOSED_MODE };
         make_dirs(&pods, mode)?;
@@ -127,8 +130,8 @@ impl ProcessRuntime {
         ContainerDirectory::parse(&self.pods, id)
     }
 
-    /// The pod's command line, or the command that the image stands for. Any other image counts as one without an entry
-    /// point, so its arguments are the command, as in a container engine.
+    /// The container's `command` followed by its `args`. Only [`WEB_IMAGE`] has a default command. For any other image
+    /// without a `command`, the `args` alone are the command line, as for an image without an entry point.
     fn command_line(&self, spec: &ContainerSpec) -> Result<Vec<String>, StartError> {
         let mut line = spec.command.clone();
         let name = spec.image.split([':', '@']).next().unwrap_or_default();
@@ -188,8 +191,8 @@ impl ProcessRuntime {
     }
 }
 
-/// A container's process; `None` once its exit is saved, because its pid may then belong to another process.
-fn unexited_process(directory: &ContainerDirectory) -> Option<Process> {
+/// A container's process. Returns `None` once the exit is saved, because the pid may then belong to another process.
+fn process_without_saved_exit(directory: &ContainerDirectory) -> Option<Process> {
     let started = directory.started()?;
     (!directory.exit().exists()).then_some(started.process)
 }
@@ -240,7 +243,7 @@ impl ContainerRuntime for ProcessRuntime {
                 // A container that ended while no agent ran must not be reported as running.
                 let is_unsupervised = !self.shared.supervised.borrow().contains(&directory.id);
                 if is_unsupervised
-                    && let Some(process) = unexited_process(&directory)
+                    && let Some(process) = process_without_saved_exit(&directory)
                     && !process.is_alive()
                 {
                     self.await_exit(&directory, process).await;
@@ -334,7 +337,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
         if let Some(directory) = self.directory(id)
-            && let Some(process) = unexited_process(&directory)
+            && let Some(process) = process_without_saved_exit(&directory)
         {
             process.stop(grace).await;
             self.await_exit(&directory, process).await;
@@ -354,7 +357,7 @@ impl ContainerRuntime for ProcessRuntime {
             return Ok(());
         };
         let remove_error = |error: &dyn std::fmt::Display| RemoveError::Engine(error.to_string());
-        if let Some(process) = unexited_process(&directory) {
+        if let Some(process) = process_without_saved_exit(&directory) {
             let killed = tokio::time::timeout(KILL_TIMEOUT, process.stop(Duration::ZERO)).await;
             killed.map_err(|_| remove_error(&"the process survived SIGKILL"))?;
             self.await_exit(&directory, process).await;
@@ -367,7 +370,7 @@ impl ContainerRuntime for ProcessRuntime {
     }
 
     async fn find_image(&self, image: &str) -> Result<Option<String>, ListError> {
-        // The image is only a name here, but must be valid for other runtimes, too.
+        // This runtime ignores the image, but still refuses a name that other runtimes would refuse.
         Ok(image::parse(image).is_ok().then(|| image.to_owned()))
     }
 
@@ -387,7 +390,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Exec, ExecError> {
         let directory = self.directory(id);
-        let process = directory.as_ref().and_then(unexited_process);
+        let process = directory.as_ref().and_then(process_without_saved_exit);
         let process = process.filter(|process| process.is_alive());
         let process = process.ok_or_else(|| ExecError::NotRunning(id.to_owned()))?;
         exec::start(process, id, self.cgroups, spec)
@@ -400,7 +403,7 @@ impl ContainerRuntime for ProcessRuntime {
 
     async fn connect(&self, _: &str, port: u16) -> Result<Exec, ExecError> {
         let dialled = run_blocking(move || dial(None, port)).await;
-        exec_of_socket(dialled?)
+        exec_from_socket(dialled?)
     }
 
     async fn usage(&self) -> Result<Vec<PodUsage>, ListError> {
@@ -411,12 +414,12 @@ impl ContainerRuntime for ProcessRuntime {
                 let Some(saved) = load::<SavedContainer>(&directory.state()) else {
                     continue;
                 };
-                let Some(process_usage) = unexited_process(&directory).and_then(Process::usage)
+                let Some(process_usage) = process_without_saved_exit(&directory).and_then(Process::usage)
                 else {
                     continue;
                 };
-                // Memory that a process used before it entered its cgroup is not counted there, so the process's own
-                // usage is the minimum.
+                // The cgroup does not count memory that the process allocated before it was moved there. So take the
+                // larger of the cgroup's usage and the process's usage.
                 let group = self.cgroups.usage(&directory.id).unwrap_or_default();
                 let usage = Usage {
                     cpu_nanos: group.cpu_nanos.max(process_usage.cpu_nanos),
@@ -434,7 +437,7 @@ impl ContainerRuntime for ProcessRuntime {
 }
 
 impl ProcessRuntime {
-    /// Kills what is left in a container's cgroup until it can be removed.
+    /// Removes a container's cgroup. Kills the processes that are still in the cgroup until the removal succeeds.
     async fn kill_and_remove_cgroup(&self, id: &str) -> io::Result<()> {
         let removed = async {
             loop {

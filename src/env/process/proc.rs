@@ -1,7 +1,7 @@
-//! Processes of the host, read from `/proc`: whether one is alive, what it uses, and how to stop it.
+//! Inspects and stops processes of the host. Their state and resource usage are read from `/proc`.
 //!
-//! Pids are reused, so a process is identified by its pid and its start time. Its end is found by polling, because
-//! waiting on a pidfd needs `unsafe` with the present tokio.
+//! Pids are reused, so a process is identified by its pid and its start time. The exit of a process is detected by
+//! polling, because waiting on a pidfd needs `unsafe` with the current version of tokio.
 
 use std::fs;
 use std::time::Duration;
@@ -57,7 +57,7 @@ pub(super) fn exit_code(status: std::process::ExitStatus) -> i32 {
     status.code().or(by_signal).unwrap_or(EXIT_CODE_UNKNOWN)
 }
 
-/// `VmRSS` of `/proc/<pid>/status`. Unlike `stat` it is independent of the page size.
+/// Reads `VmRSS` from `/proc/<pid>/status`. The file `stat` is not used, because it counts in pages, whose size varies.
 fn resident_bytes(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
@@ -76,12 +76,13 @@ impl Process {
         stat(self.pid).filter(|stat| stat.start_ticks == self.start_ticks)
     }
 
-    /// Whether it runs. A zombie does not.
+    /// Whether the process is running. A zombie does not count as running.
     pub(super) fn is_alive(self) -> bool {
         self.stat().is_some_and(|stat| !stat.is_zombie)
     }
 
-    /// CPU time of the process and its ended children, and its own resident memory. More is not known without a cgroup.
+    /// The CPU time of the process and of its exited children, and the resident memory of the process alone. Running
+    /// children can only be measured with a cgroup.
     pub(super) fn usage(self) -> Option<Usage> {
         let stat = self.stat()?;
         Some(Usage {
@@ -90,7 +91,7 @@ impl Process {
         })
     }
 
-    /// Sends a signal to its process group, also if the process itself has ended and left others behind.
+    /// Sends a signal to the process group. This also works if the process has exited and only its children remain.
     ///
     /// The group's id is not reused while any member lives. So if another process has the pid now, the group was
     /// already empty, and no signal is sent.

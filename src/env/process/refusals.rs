@@ -5,8 +5,10 @@ use std::path::Path;
 use crate::agent::{ContainerSpec, MountSource};
 use crate::env::runtime::StartError;
 
-/// Refuses three things. A read-only path of the host cannot be protected from writes. A volume with an image's files
-/// is not available. A missing working directory would cause an error that seems to be about the command.
+/// Refuses a container that has one of the following:
+/// - An image volume, because this runtime has no images.
+/// - A read-only `hostPath` mount, because this runtime cannot prevent writes.
+/// - A working directory that does not exist, because the later error would wrongly blame the command.
 pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError> {
     for mount in &spec.mounts {
         if let MountSource::Image(image) = &mount.source {
@@ -28,8 +30,8 @@ pub(super) fn refuse_unsupported(spec: &ContainerSpec) -> Result<(), StartError>
     }
 }
 
-/// Refuses supplementary groups: a process of another user gets only one group, and a pod that relies on others must
-/// not start without them.
+/// Refuses supplementary groups. This runtime can give a process only its primary group, and a pod that relies on more
+/// groups must not start without them.
 pub(super) fn refuse_groups(groups: &[i64], primary_group: Option<u32>) -> Result<(), StartError> {
     let other = groups
         .iter()

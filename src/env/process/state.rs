@@ -1,7 +1,8 @@
 //! Saves the state that the process runtime needs after a restart, as small JSON files in the run directory.
 //!
-//! `pods/<uid>/sandbox.json`, `pods/<uid>/containers/<name>.<attempt>/{state,exit}.json`, and the logs beside them.
-//! Reads and writes block; on a tmpfs they take microseconds.
+//! The files are `pods/<uid>/sandbox.json` and `pods/<uid>/containers/<name>.<attempt>/{state,exit}.json`. A
+//! container's log is in the same directory as its state. Reads and writes block, but on a tmpfs they take only
+//! microseconds.
 
 use std::fs;
 use std::io;
@@ -17,7 +18,7 @@ use crate::agent::{ContainerSpec, PodRef};
 use crate::env::trees;
 use crate::env::volumes::run_blocking;
 
-/// A sandbox. It is only an entry, because processes use the host's network.
+/// A sandbox. In this runtime a sandbox is only a record, because processes use the host's network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SavedSandbox {
     pub(super) pod: PodRef,
@@ -38,13 +39,16 @@ pub(super) struct SavedContainer {
     /// The path of its termination message file.
     #[serde(default)]
     pub(super) message: Option<Location>,
-    /// If it fails and that file is empty, the end of its log becomes the message.
+    /// Whether the end of the log becomes the message if the container fails and the message file is empty.
     #[serde(default)]
     pub(super) message_from_log: bool,
 }
 
-/// The path of the termination message file. Mounts are symbolic links, and no link may lead out of `root`, because the
-/// container could have created it. So if a volume is mounted at that path, `root` is the volume itself.
+/// The location of the termination message file.
+///
+/// When the file is opened, no symbolic link may lead out of `root`, because the container could have created that
+/// link. This runtime also mounts volumes as symbolic links. So for a file in a volume, `root` is the volume's own
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Location {
     /// A directory that the container cannot replace.
@@ -108,17 +112,17 @@ impl ContainerDirectory {
         self.dir.join("exit.json")
     }
 
-    /// The file in which the keeper records the state of the process.
+    /// The file in which the keeper (the parent process of all containers) records the state of the process.
     pub(super) fn keeper_file(&self) -> PathBuf {
         self.dir.join("kept")
     }
 
-    /// Its process, once the command was executed.
+    /// The container's process and its start time; `None` until the command has been executed.
     pub(super) fn started(&self) -> Option<Started> {
         let Some((pid, start_ticks, started_at)) =
             PlainProcesses::start_record(&self.keeper_file())
         else {
-            // Older versions, which had no keeper, saved it in the state file.
+            // Older versions had no keeper, and saved the process in the state file.
             return load(&self.state());
         };
         let process = Process { pid, start_ticks };
@@ -137,8 +141,8 @@ impl ContainerDirectory {
         self.dir.join("root")
     }
 
-    /// Removes the directory, which may contain a million files. It is first renamed, so that a listing does not take
-    /// it for an ended container and write an exit file into it.
+    /// Removes the directory, which may contain a million files. The directory is renamed first. Otherwise a concurrent
+    /// listing could mistake it for an exited container, and write an exit file into it.
     pub(super) async fn remove(&self) -> io::Result<()> {
         let dir = self.dir.clone();
         let mut name = dir.clone().into_os_string();

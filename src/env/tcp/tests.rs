@@ -38,7 +38,7 @@ async fn a_peer_that_loses_power_is_detected() {
 }
 
 #[tokio::test]
-async fn bytes_pass_over_ipv4_ipv6_and_names() {
+async fn connections_work_with_ipv4_ipv6_and_host_names() {
     for host in ["127.0.0.1", "[::1]", "localhost"] {
         let (mut listener, address) = listening(host).await;
         let mut one = Tcp.connect(&address).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_dialled_peer_answers_after_it_has_read_the_handshake() {
 }
 
 #[tokio::test]
-async fn refused_connection_means_gone() {
+async fn a_refused_connection_reports_the_peer_as_gone() {
     let (listener, address) = listening("127.0.0.1").await;
     drop(listener);
     let refused = Tcp.connect(&address).await.err().map(ConnectionError::from);
@@ -108,13 +108,13 @@ async fn refused_connection_means_gone() {
 }
 
 #[tokio::test]
-async fn a_killed_process_means_gone() {
+async fn a_killed_peer_is_reported_as_gone() {
     in_local_set(async {
         let (one, mut other) = connected().await;
         let (outbox, mut inbox) = open::<String, String>(one);
         outbox.send(&"unread".into()).unwrap();
         other.read_u8().await.unwrap();
-        // Closes the socket as the kernel does when a process dies; unread bytes make it a reset.
+        // Close the socket as the kernel does when a process dies. Because bytes are unread, the kernel sends a reset.
         drop(other);
         let gone = inbox.next().await.unwrap().unwrap_err();
         assert!(gone.is_gone(), "{gone}");
@@ -122,10 +122,10 @@ async fn a_killed_process_means_gone() {
     .await;
 }
 
-/// Without lingering, the closing side's kernel would answer unread bytes with a reset at once, and drop what is not
-/// sent yet.
+/// The closing side must keep reading for a while (see `linger` in `frames/outbox.rs`). Otherwise its kernel would
+/// answer unread bytes with a reset, and discard the data that is not sent yet.
 #[tokio::test]
-async fn an_orderly_close_under_full_traffic_does_not_count_as_gone() {
+async fn an_orderly_close_under_load_is_not_reported_as_gone() {
     in_local_set(async {
         let (one, other) = connected().await;
         let (out_one, mut in_one) = open::<String, String>(one);
@@ -137,12 +137,12 @@ async fn an_orderly_close_under_full_traffic_does_not_count_as_gone() {
             }
         });
         assert!(in_other.next().await.unwrap().is_ok());
-        let last_words = "x".repeat(1 << 20);
-        out_other.send(&last_words).unwrap();
+        let last_message = "x".repeat(1 << 20);
+        out_other.send(&last_message).unwrap();
         drop((out_other, in_other));
         // Read late, so that much is still unsent when the other side closes.
         tokio::time::sleep(Duration::from_millis(100)).await;
-        assert_eq!(in_one.next().await, Some(Ok(last_words)));
+        assert_eq!(in_one.next().await, Some(Ok(last_message)));
         assert_eq!(in_one.next().await, None);
         flooding.await.unwrap();
     })

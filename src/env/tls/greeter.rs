@@ -1,5 +1,5 @@
-//! [`Greeter`]: a listener that runs many TLS handshakes concurrently, and returns the connections that have finished
-//! theirs.
+//! [`Greeter`]: a listener that runs many TLS handshakes concurrently. It returns each connection when its handshake is
+//! complete.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,14 +27,14 @@ use crate::env::network::{BoxStream, Certificate, Listener, Remote, Speaker};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most concurrent handshakes. Further clients wait in the kernel's queue.
 const HANDSHAKES_MAX: usize = 256;
-/// If an address has more unfinished handshakes than this, its oldest ones are aborted in favour of waiting clients. A
-/// few are always kept, because all clients behind a load balancer or a worker share one address, and a node opens
-/// three connections at once.
-const HANDSHAKES_KEPT: usize = 4;
-/// No handshake is aborted until [`HANDSHAKES_MAX`] handshakes have had this much time. So a burst of honest clients
-/// only waits.
+/// The number of unfinished handshakes that each client address may always keep. If an address has more, its oldest
+/// handshakes may be aborted to make room for waiting clients. One would be too few: all clients behind a load balancer
+/// or a worker share one address, and a node opens three connections at once.
+const HANDSHAKES_KEPT_PER_ADDRESS: usize = 4;
+/// At most [`HANDSHAKES_MAX`] handshakes start within this period while all slots are in use. So in a burst of honest
+/// clients, later clients wait, and earlier handshakes have time to finish before they can be aborted.
 const HANDSHAKE_GRACE_PERIOD: Duration = Duration::from_millis(500);
-/// The first byte of a TLS connection: a handshake's record.
+/// The first byte of every TLS connection: the record type "handshake".
 const HANDSHAKE_RECORD_TYPE: u8 = 0x16;
 /// How much of a plain HTTP request is read before it is answered. Closing with unread data could lose the response.
 const REQUEST_READ_BYTES: usize = 4_096;
@@ -49,9 +49,9 @@ pub(super) type Greeting = Rc<dyn Fn(BoxStream) -> LocalBoxFuture<'static, Hands
 pub(super) struct Greeter {
     listener: Box<dyn Listener>,
     greeting: Greeting,
-    unfinished: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, HandshakeResult)>>,
-    /// Counts the unfinished handshakes.
-    crowd: ConnectionLimiter,
+    handshakes: FuturesUnordered<LocalBoxFuture<'static, (SocketAddr, HandshakeResult)>>,
+    /// Counts the unfinished handshakes of each address, and chooses which one to abort.
+    limiter: ConnectionLimiter,
     /// The start times of the last [`HANDSHAKES_MAX`] handshakes.
     start_times: VecDeque<Instant>,
 }
@@ -61,8 +61,8 @@ impl Greeter {
         Self {
             listener,
             greeting,
-            unfinished: FuturesUnordered::new(),
-            crowd: ConnectionLimiter::new(HANDSHAKES_MAX),
+            handshakes: FuturesUnordered::new(),
+            limiter: ConnectionLimiter::new(HANDSHAKES_MAX),
             start_times: VecDeque::new(),
         }
     }
@@ -73,12 +73,12 @@ impl Greeter {
         }
         self.start_times.push_back(Instant::now());
         let greeted = timeout(HANDSHAKE_TIMEOUT, (self.greeting)(stream));
-        let greeted = self.crowd.admit(address.ip(), greeted);
-        self.unfinished.push(Box::pin(async move {
+        let greeted = self.limiter.admit(address.ip(), greeted);
+        self.handshakes.push(Box::pin(async move {
             let greeted: HandshakeResult = match greeted.await {
                 Some(Ok(greeted)) => greeted,
                 Some(Err(_)) => Err(io::ErrorKind::TimedOut.into()),
-                None => Err(io::Error::other("it gave way to another client")),
+                None => Err(io::Error::other("the handshake was aborted to make room for another client")),
             };
             (address, greeted)
         }));
@@ -93,23 +93,23 @@ impl Listener for Greeter {
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
         loop {
-            let is_full = self.unfinished.len() >= HANDSHAKES_MAX;
-            let first = self.start_times.front().copied().filter(|_| is_full);
+            let is_full = self.handshakes.len() >= HANDSHAKES_MAX;
+            let oldest_start = self.start_times.front().copied().filter(|_| is_full);
             let next = async {
-                if let Some(first) = first {
-                    sleep_until(first + HANDSHAKE_GRACE_PERIOD).await;
+                if let Some(oldest_start) = oldest_start {
+                    sleep_until(oldest_start + HANDSHAKE_GRACE_PERIOD).await;
                 }
                 self.listener.accept().await
             };
             let arrived = tokio::select! {
-                Some((address, greeted)) = self.unfinished.next(), if !self.unfinished.is_empty() => {
+                Some((address, greeted)) = self.handshakes.next(), if !self.handshakes.is_empty() => {
                     match greeted {
                         Ok((stream, certificate, speaker)) => return Ok((stream, Remote { address, certificate, speaker })),
                         Err(error) => tracing::debug!(%address, %error, "a client did not finish its handshake"),
                     }
                     continue;
                 }
-                arrived = next, if self.crowd.has_room(HANDSHAKES_KEPT) => arrived,
+                arrived = next, if self.limiter.has_room(HANDSHAKES_KEPT_PER_ADDRESS) => arrived,
             };
             let (stream, Remote { address, .. }) = arrived?;
             self.start_handshake(stream, address);
@@ -128,7 +128,7 @@ pub(super) async fn greet_client(
     let first = stream.read_u8().await?;
     if first != HANDSHAKE_RECORD_TYPE {
         refuse_plain_http(stream).await?;
-        return Err(io::Error::other("it speaks plain HTTP"));
+        return Err(io::Error::other("the client sent plain HTTP"));
     }
     let stream = TlsAcceptor::from(config)
         .accept(FirstByte::new(first, stream))
@@ -143,7 +143,8 @@ pub(super) async fn greet_client(
     Ok((stream, certificate, Speaker::Stranger))
 }
 
-/// Tells a client without TLS what to do, in the form that kubectl shows.
+/// Answers a plain HTTP request with an error that tells the client to use TLS. The error is a Kubernetes `Status`, so
+/// kubectl prints its message.
 async fn refuse_plain_http(mut stream: BoxStream) -> io::Result<()> {
     const STATUS: &str = concat!(
         r#"{"kind":"Status","apiVersion":"v1","metadata":{},"status":"Failure","reason":"BadRequest","code":400,"#,
@@ -169,8 +170,8 @@ mod tests {
 
     use super::*;
 
-    /// A listener with connections from these addresses, accepted in reverse order. A client sends a byte if its port
-    /// is 1.
+    /// A fake listener. It accepts one connection from each of these addresses, the last address first. A client with
+    /// port 1 sends one byte. All other clients stay silent.
     struct Queue(Vec<SocketAddr>, Vec<BoxStream>);
 
     #[async_trait(?Send)]
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_few_silent_addresses_keep_nobody_waiting() {
+    async fn silent_clients_do_not_block_an_honest_client() {
         // The honest client shares its address with half of the silent ones.
         let honest = SocketAddr::from(([10, 0, 0, 1], 1));
         let silent =

@@ -1,5 +1,5 @@
-//! [`Keys`]: the certificates and keys of a node's connections, built from the cluster's secret or from a worker's
-//! pass.
+//! [`Keys`]: the certificates and keys of a node's connections. A member builds them from the cluster's secret. A
+//! worker (a node without the secret) builds them from its [`WorkerPass`].
 
 use std::io;
 use std::rc::Rc;
@@ -17,14 +17,14 @@ use super::verifiers::{AnyClientVerifier, FixedTime, NodeVerifier};
 use super::{NODE_SERVER_NAME, ServerNames, days};
 use crate::env::entropy::Entropy;
 
-/// How long before and after its creation the API's certificate is valid. Clients' clocks may be wrong by weeks. The
-/// total cannot be longer, because macOS refuses more than 398 days.
+/// How long before and after its creation the API's certificate is valid. The margin before is needed because clients'
+/// clocks may be wrong by weeks. The sum must not exceed 398 days, because macOS refuses such certificates.
 const API_VALIDITY: [Duration; 2] = [days(30), days(365)];
 
 /// A worker's credentials: its own certificate, and the authorities by which it recognises members.
 #[derive(Clone, PartialEq, Eq)]
 pub struct WorkerPass {
-    /// Its certificate and key; `None` before a member has given it one.
+    /// The worker's certificate and key; `None` until a member has issued the certificate.
     pub own: Option<Pair>,
     /// The certificates of the members' authorities, in DER.
     pub authorities: Vec<Vec<u8>>,
@@ -36,9 +36,9 @@ pub(super) struct Keys {
     pub(super) secret: Option<ClusterSecret>,
     /// The fingerprint of the newest secret.
     pub(super) fingerprint: String,
-    /// For nodes that connect to this one.
+    /// The configuration for incoming connections from other nodes.
     pub(super) listening: Arc<ServerConfig>,
-    /// For nodes to which this one connects.
+    /// The configuration for outgoing connections to other nodes.
     pub(super) dialling: Arc<ClientConfig>,
     /// For clients of the API.
     pub(super) api: Arc<ServerConfig>,
@@ -128,7 +128,7 @@ impl Keys {
         let dialling = ClientConfig::builder_with_details(provider.clone(), time_provider)
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
-            .dangerous() // its verifier asks rustls' own, for members and for workers
+            .dangerous() // safe, because `NodeVerifier` calls the standard verifiers of rustls
             .with_custom_certificate_verifier(nodes.clone());
         let dialling = match client_pair {
             Some(pair) => dialling.with_client_auth_cert(chain(pair), key(pair)),

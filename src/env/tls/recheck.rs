@@ -2,8 +2,8 @@
 //! changes, and once a day. Otherwise a stolen kubeconfig or secret would keep working as long as one connection stays
 //! open.
 //!
-//! Honest nodes also lose the connections that they opened before a new secret, and reconnect. No write is lost,
-//! because `actors/protocol/client.rs` has already moved its calls to new connections.
+//! After the secret has changed, honest nodes also lose their old connections, and reconnect. No API write is lost,
+//! because `actors/protocol/client.rs` has already moved its requests to new connections.
 //!
 //! There is no background task: the check runs before the connection's next read or write.
 
@@ -39,7 +39,7 @@ pub(super) struct Recheck {
 }
 
 impl Recheck {
-    /// Must be made before the handshake, because the keys may change during it.
+    /// Must be called before the handshake, because the keys may change during the handshake.
     pub(super) fn new(keys: &Rc<RefCell<Keys>>, clock: Rc<dyn Clock>, peer_kind: PeerKind) -> Self {
         Self {
             keys: keys.clone(),
@@ -49,7 +49,8 @@ impl Recheck {
         }
     }
 
-    /// Wraps the stream, so that it only works as long as a new handshake would accept its certificate.
+    /// Wraps the stream. Reads and writes then fail as soon as the current keys no longer accept the peer's
+    /// certificate.
     pub(super) fn guard<S: Stream>(self, stream: TlsStream<S>) -> BoxStream {
         Box::new(Guarded {
             stream,
@@ -65,14 +66,14 @@ impl Recheck {
         if let Some((end_entity, intermediates)) = chain.and_then(<[_]>::split_first) {
             match self.peer_kind {
                 PeerKind::User => {
-                    let judged = keys
+                    let certificate = keys
                         .authorities
                         .verify_client(end_entity, self.clock.wall().into());
-                    if let Some(problem) = judged.problem {
+                    if let Some(problem) = certificate.problem {
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, problem));
                     }
                 }
-                // This kind of error is not interpreted as the end of the other process.
+                // Not `ConnectionAborted`, because that error kind would be read as "the peer's process has died".
                 PeerKind::Node => keys
                     .nodes
                     .verify_chain(end_entity, intermediates)

@@ -1,4 +1,5 @@
-//! Uses real sockets on loopback, because the kernel is part of what a client sees.
+//! Tests TLS connections. The tests use real sockets on loopback, because the kernel affects which errors a client
+//! sees.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ fn now() -> SystemTime {
     SystemClock::new().wall().into()
 }
 
-/// Sends a byte from one network to the other.
+/// Connects `from` to `listener`, and sends a few bytes each way. Returns the client as the listener sees it.
 async fn exchange_bytes(from: &dyn Network, mut listener: Box<dyn Listener>) -> io::Result<Remote> {
     let address = listener.local_addr()?.to_string();
     let sending = async {
@@ -71,7 +72,7 @@ async fn a_secret_is_replaced_node_by_node_in_any_order() {
 }
 
 #[tokio::test]
-async fn a_node_with_another_secret_learns_which_and_what_to_do() {
+async fn the_error_for_another_secret_names_both_fingerprints_and_the_remedy() {
     let refused = connect_members(&["ours"], &["theirs"]).await.unwrap_err();
     let refused = refused.to_string();
     let fingerprints = [secret(&["ours"]), secret(&["theirs"])].map(|secret| secret.fingerprint());
@@ -89,12 +90,12 @@ async fn a_new_secret_is_used_without_a_restart() {
     exchange_bytes(&member(&["new"]), listener).await.unwrap();
 }
 
-/// A user of the cluster `one`, who trusts the API of `trusted`.
-fn user(trusted: &str, certificate: bool) -> User {
-    user_of(trusted, certificate, (Realm::Api, SERVER_NAME))
+/// A user of the cluster whose secret is `one`. The user trusts the API of the cluster whose secret is `trusted`.
+fn user(trusted: &str, has_certificate: bool) -> User {
+    user_of(trusted, has_certificate, (Realm::Api, SERVER_NAME))
 }
 
-fn user_of(trusted: &str, certificate: bool, (realm, name): (Realm, &str)) -> User {
+fn user_of(trusted: &str, has_certificate: bool, (realm, name): (Realm, &str)) -> User {
     let authorities = Authorities::new(&secret(&["one"]), Realm::Api);
     let groups = ["dev".to_owned()];
     let leaf = Leaf {
@@ -109,12 +110,12 @@ fn user_of(trusted: &str, certificate: bool, (realm, name): (Realm, &str)) -> Us
     let (chain, key) = (certificate_pem(&pair.chain[0]), key_pem(&pair.key));
     let trusted = Authorities::new(&secret(&[trusted]), realm);
     let roots: String = trusted.roots().map(certificate_pem).collect();
-    let shown = certificate.then_some((chain.as_bytes(), key.as_bytes()));
-    User::new(Rc::new(Tcp), roots.as_bytes(), shown, name).unwrap()
+    let credentials = has_certificate.then_some((chain.as_bytes(), key.as_bytes()));
+    User::new(Rc::new(Tcp), roots.as_bytes(), credentials, name).unwrap()
 }
 
-async fn api(of: &str) -> Box<dyn Listener> {
-    let member = member(&[of]);
+async fn api(secret_name: &str) -> Box<dyn Listener> {
+    let member = member(&[secret_name]);
     let listener = member.listen_for_clients("127.0.0.1:0").await.unwrap();
     member.greet_clients(listener)
 }
@@ -139,7 +140,7 @@ async fn the_api_learns_a_certificates_user_and_validity() {
 }
 
 #[tokio::test]
-async fn no_users_certificate_opens_a_connection_for_members() {
+async fn a_user_certificate_is_refused_on_a_connection_between_nodes() {
     let listener = member(&["one"]).listen("127.0.0.1:0").await.unwrap();
     let user = user_of("one", true, (Realm::Members, NODE_SERVER_NAME));
     let refused = exchange_bytes(&user, listener)
@@ -149,7 +150,7 @@ async fn no_users_certificate_opens_a_connection_for_members() {
     assert!(refused.contains("fatal alert"), "{refused}");
 }
 
-/// A worker of the cluster `one`, with a certificate from this many seconds ago.
+/// A worker of the cluster `one`. Its certificate was issued `seconds_ago` seconds ago.
 fn worker(seconds_ago: u64) -> Secured {
     let secret = secret(&["one"]);
     let (tokens, key) = (JoinTokens::new(&secret), WorkerKey::new([4; 32]));
@@ -207,7 +208,7 @@ async fn members_learn_the_peers_role_and_workers_accept_only_members() {
     assert_eq!(
         role_seen_by_member(&worker(2 * 86_400)).await,
         Speaker::Stranger,
-        "the certificate has expired"
+        "a worker with an expired certificate should count as a stranger"
     );
     let token = JoinTokens::new(&secret(&["one"])).sign(&Allowed::from(&*own));
     assert_eq!(
@@ -268,8 +269,8 @@ fn a_workers_certificate_is_not_valid_for_the_api() {
             [5; 32],
         )
         .unwrap();
-    let judged = Authorities::new(&secret(&["one"]), Realm::Api).verify_client(&chain[0], now());
-    assert!(judged.problem.unwrap().contains("another cluster"));
+    let certificate = Authorities::new(&secret(&["one"]), Realm::Api).verify_client(&chain[0], now());
+    assert!(certificate.problem.unwrap().contains("another cluster"));
 }
 
 #[tokio::test]
@@ -284,7 +285,7 @@ async fn plain_http_is_told_to_use_https_and_a_silent_client_blocks_nobody() {
         .unwrap();
     let mut answer = String::new();
     tokio::select! {
-        _ = listener.accept() => panic!("no client has finished a handshake"),
+        _ = listener.accept() => panic!("neither client should finish a handshake"),
         read = plain.read_to_string(&mut answer) => drop(read.unwrap()),
     }
     assert!(answer.starts_with("HTTP/1.1 400 "), "{answer}");
@@ -300,7 +301,7 @@ async fn can_transfer(from: &mut BoxStream, to: &mut BoxStream) -> bool {
 }
 
 #[tokio::test]
-async fn a_users_open_connection_ends_with_the_secret_of_its_certificate() {
+async fn a_users_connection_closes_when_its_secret_is_removed() {
     for has_certificate in [true, false] {
         let (node, user) = (member(&["one"]), user("one", has_certificate));
         let listener = node.listen_for_clients("127.0.0.1:0").await.unwrap();
@@ -317,7 +318,7 @@ async fn a_users_open_connection_ends_with_the_secret_of_its_certificate() {
 }
 
 #[tokio::test]
-async fn a_nodes_open_connection_ends_with_the_secret_of_its_certificate() {
+async fn a_nodes_connection_closes_when_its_secret_is_removed() {
     for (secrets, stays_open) in [(&["one"][..], false), (&["two", "one"][..], true)] {
         for is_dialled in [true, false] {
             let (node, other) = (member(&["one"]), member(secrets));

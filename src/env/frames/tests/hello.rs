@@ -26,7 +26,7 @@ async fn a_handshake_reads_no_extra_byte() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_protocols_are_recognised() {
+async fn other_protocols_are_refused_as_foreign() {
     for foreign_bytes in [
         "GET / HTTP/1.1\r\nHost: kagero\r\n\r\n",
         "\x16\x03\x01\x02\x00\x01\x00\x01",
