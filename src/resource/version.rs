@@ -1,4 +1,4 @@
 //! The version of Kubernetes that Kagero is compatible with.
 
-/// The minor version of the Kubernetes release, 1.x, whose API is served.
+/// Kagero serves the API of Kubernetes 1.x, where x is this number.
 pub const KUBERNETES_MINOR: u32 = 33;

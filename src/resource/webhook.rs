@@ -1,8 +1,8 @@
-//! Admission webhooks: finds the webhooks to call for a write, and interprets their answers. [`policy`] has the
-//! admission policies, which need no webhook.
+//! Admission webhooks: finds the webhooks to call for a write, and interprets their answers. Admission policies, which
+//! need no webhook, are in [`policy`].
 //!
 //! This follows Kubernetes' rules for `MutatingWebhookConfiguration` and `ValidatingWebhookConfiguration`.
-//! `plan/webhooks.rs` decides when they run, and `actors/api/webhooks.rs` makes the calls.
+//! `plan/webhooks.rs` decides when webhooks run, and `actors/api/webhooks.rs` makes the calls.
 
 pub(crate) mod conditions;
 pub(crate) mod matching;
@@ -24,10 +24,10 @@ pub(crate) use remembered::OBJECTS_MAX as CACHED_OBJECTS_MAX;
 use remembered::ParseCache;
 pub(crate) use verdict::Verdict;
 
-/// The API group of webhook configurations and admission policies. Webhooks are never called for its objects, so that
-/// a broken configuration can always be fixed.
+/// The API group of webhook configurations and admission policies. Webhooks are never called for objects of this group,
+/// so that a broken configuration can always be fixed.
 pub const GROUP: &str = "admissionregistration.k8s.io";
-/// Time limit for a webhook that does not set one.
+/// The timeout of a webhook that does not set `timeoutSeconds`.
 const TIMEOUT_SECONDS_DEFAULT: u32 = 10;
 
 /// The two kinds of webhooks.
@@ -51,19 +51,19 @@ impl HookKind {
 /// A webhook.
 #[derive(Debug)]
 pub(crate) struct Hook {
-    /// `CONFIGURATION/NAME`, which is unique among the webhooks of its kind.
+    /// `<configuration name>/<webhook name>`. The ID is unique among the webhooks of one [`HookKind`].
     pub id: String,
-    /// Its name, for messages.
+    /// The webhook's name, which appears in error messages.
     pub name: String,
     pub server: Server,
-    pub seconds_max: u32,
+    pub timeout_seconds: u32,
     /// Whether the write continues if the webhook fails (`failurePolicy: Ignore`).
     pub fails_open: bool,
     /// Whether the webhook may be called for a dry run.
     pub supports_dry_run: bool,
-    /// Whether it is called again if the object was changed after its call (`reinvocationPolicy: IfNeeded`).
+    /// Whether the webhook is called again if the object changes after the first call (`reinvocationPolicy: IfNeeded`).
     pub is_reinvocable: bool,
-    /// The version of `AdmissionReview` that it understands.
+    /// The version of `AdmissionReview` that the webhook understands.
     pub version: &'static str,
     pub matching: Matching,
     pub conditions: Vec<Condition>,
@@ -83,7 +83,7 @@ impl Hook {
             id: format!("{configuration}/{name}"),
             name,
             server: Server::read(&hook["clientConfig"]),
-            seconds_max: seconds.map_or(TIMEOUT_SECONDS_DEFAULT, |seconds| seconds as u32),
+            timeout_seconds: seconds.map_or(TIMEOUT_SECONDS_DEFAULT, |seconds| seconds as u32),
             fails_open: hook["failurePolicy"] == "Ignore",
             supports_dry_run: matches!(side_effects, Some("None" | "NoneOnDryRun")),
             is_reinvocable: hook["reinvocationPolicy"] == "IfNeeded",
@@ -103,7 +103,7 @@ fn read_hooks(configuration: &Value) -> Vec<Arc<Hook>> {
     hooks.collect()
 }
 
-/// All webhooks of a kind, in the order in which they are called: by the names of their configurations.
+/// Returns all webhooks of one kind in calling order, which is the order of their configurations' names.
 pub(crate) fn all(view: &View, kind: HookKind) -> Vec<Arc<Hook>> {
     let configurations = CONFIGURATIONS.all(view, kind.prefix(), read_hooks);
     let mut all = Vec::new();

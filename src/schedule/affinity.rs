@@ -15,7 +15,7 @@ pub(crate) fn of(spec: &PodSpec) -> Option<&NodeAffinity> {
     spec.affinity.as_ref()?.node_affinity.as_ref()
 }
 
-/// The number of requirements and values in a pod's node affinity. Each is checked for every node.
+/// The number of requirements and values in a pod's node affinity. The scheduler checks each of them for every node.
 pub(crate) fn requirement_count(spec: &PodSpec) -> usize {
     let preferred = preferred_terms(spec).iter().map(|term| &term.preference);
     let requirements = |term: &NodeSelectorTerm| {
@@ -29,7 +29,8 @@ pub(crate) fn requirement_count(spec: &PodSpec) -> usize {
     terms.map(|term| 1 + requirements(term)).sum()
 }
 
-/// The names of the only nodes that the pod accepts, if its affinity selects nodes by name, as for a DaemonSet's pod.
+/// The names of the nodes on which the pod may run, if the pod's affinity selects nodes by name. The pods of a
+/// DaemonSet have such an affinity.
 pub(super) fn required_node_names(pod: &Pod) -> Option<BTreeSet<&str>> {
     let terms = required_terms(pod.spec.as_ref()?)?;
     let names = terms.iter().map(|term| {
@@ -60,7 +61,7 @@ pub(crate) fn matches_node(pod: &Pod, node: &Node) -> bool {
     required_terms(spec).is_none_or(|terms| terms.iter().any(|term| matches_term(term, node)))
 }
 
-/// The total weight of the preferred terms that the node does not meet; 0 for the best node.
+/// The total weight of the preferred terms that the node does not meet. It is 0 if the node meets all these terms.
 pub(crate) fn missed_preference_weight(pod: &Pod, node: &Node) -> i64 {
     let terms = pod.spec.as_ref().map(preferred_terms).unwrap_or_default();
     let missed = terms
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operators_hold_as_in_kubernetes() {
+    fn selector_operators_match_nodes_as_in_kubernetes() {
         let table = [
             (
                 json!({"key": "zone", "operator": "In", "values": ["a", "b"]}),

@@ -1,7 +1,8 @@
-//! [`Candidates`] finds the best node for each pod of a class.
+//! [`Candidates`] finds the best node for each pod of a class. A class is a set of pods with the same requirements.
 //!
-//! Nodes are checked lazily. They are divided into groups (see `topology_map.rs`), and each group has a heap of the
-//! feasible nodes found so far, with the best on top. So placing a pod takes one step per group, not one per node.
+//! Nodes are checked lazily. The nodes are divided into groups, for example by zone (see `topology_map.rs`). Each group
+//! has a heap of the feasible nodes found so far, with the best node on top. So placing a pod takes one step per group,
+//! not one step per node.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -24,11 +25,11 @@ struct Candidate {
     cost: Cost,
     tiebreak: u32,
     node: usize,
-    /// A sequence number. Only the latest candidate of a node is valid.
+    /// Each check of a node gets a new sequence number. Only the candidate from a node's latest check is valid.
     sequence: u32,
 }
 
-/// The inputs of a search, and the counter of its work.
+/// The inputs of a search, and a counter for the work that the search does.
 pub(super) struct Search<'a, 'b> {
     pub(super) pod_info: PodInfo<'a>,
     pub(super) cluster: &'a Cluster,
@@ -48,23 +49,23 @@ struct Group {
 /// The feasible nodes for the pods of one class.
 pub(super) struct Candidates {
     groups: Vec<Group>,
-    /// Nodes that have too many pods for a topology spread constraint. The key is the constraint's index, and the
-    /// number of pods that its emptiest domain must reach before these nodes become feasible.
+    /// Nodes that are set aside ("parked") because they have too many pods for a topology spread constraint. The key is
+    /// (index of the constraint, pod count). The nodes become feasible when the emptiest domain reaches that pod count.
     parked: BTreeMap<(usize, i64), Vec<Candidate>>,
     /// The sequence number of each node's latest candidate.
-    latest: Vec<u32>,
+    latest_sequence: Vec<u32>,
     last_sequence: u32,
     /// The position in each group at which the search starts.
     offset: usize,
     /// How many feasible nodes to find in a group before pausing the search there.
     batch_size: usize,
-    /// The cost of one check.
+    /// The amount that one node check adds to `Search::checks`.
     check_cost: usize,
 }
 
 impl Candidates {
-    /// Starts a search that compares `nodes_min` nodes, or all nodes if there are not many more. In each group it starts
-    /// at the position `offset`.
+    /// Starts a search that compares about `nodes_min` nodes. If the cluster has no more nodes than that, the search
+    /// compares all nodes. In each group, the search starts at the position `offset`.
     pub(super) fn new(search: &mut Search<'_, '_>, nodes_min: usize, offset: usize) -> Self {
         let topology_map = search.pod_info.neighbours.topology_map().clone();
         let groups = topology_map.groups().len();
@@ -72,7 +73,7 @@ impl Candidates {
         let mut candidates = Self {
             groups: Vec::new(),
             parked: BTreeMap::new(),
-            latest: vec![0; topology_map.len()],
+            latest_sequence: vec![0; topology_map.len()],
             last_sequence: 0,
             offset,
             check_cost: check_cost(search.pod_info.pod),
@@ -143,7 +144,7 @@ impl Candidates {
         Some(neighbours.topology_map().name(best.node).clone())
     }
 
-    /// Checks this node again after a pod was placed on it, and also the other nodes whose cost has changed.
+    /// Called after a pod was placed on `node`. Checks that node again, and all other nodes whose cost has changed.
     pub(super) fn on_placed(&mut self, node: &str, search: &mut Search<'_, '_>) {
         let topology_map = search.pod_info.neighbours.topology_map().clone();
         for node in topology_map
@@ -159,12 +160,12 @@ impl Candidates {
     fn best_of_group(&mut self, group: usize, search: &mut Search<'_, '_>) -> Option<&Candidate> {
         let neighbours = search.pod_info.neighbours;
         if self.groups[group].checked == 0 {
-            // The group may have a candidate already, because a pod was placed near that node.
+            // Search the group even if it already has a candidate. That candidate may come from `on_placed`.
             self.check_more(group, search);
         }
         loop {
             while let Some(Reverse(top)) = self.groups[group].best.peek() {
-                let is_stale = top.sequence != self.latest[top.node];
+                let is_stale = top.sequence != self.latest_sequence[top.node];
                 let rejection = neighbours.rejection_by_rules(RuleScope::Node, top.node);
                 if !is_stale && rejection.is_none() {
                     break;
@@ -199,13 +200,15 @@ impl Candidates {
         found > 0
     }
 
-    /// Adds a node if it can run the next pod now or after other placements. Returns whether it was added.
+    /// Adds a node to its group's heap if the node can run the next pod, either now or after other pods are placed.
+    /// Returns whether the node was added.
     fn check_node(&mut self, node: usize, search: &mut Search<'_, '_>) -> bool {
         let neighbours = search.pod_info.neighbours;
         *search.checks += self.check_cost;
         self.last_sequence += 1;
-        self.latest[node] = self.last_sequence;
-        // Only a refusal by topology spread can end after later placements.
+        self.latest_sequence[node] = self.last_sequence;
+        // A node that topology spread rejects may become feasible when more pods are placed. Other rejections are
+        // final.
         let rejection = neighbours.rejection_by_rules(RuleScope::Node, node);
         if rejection.is_some_and(|reason| reason != Reason::Spread) {
             return false;
@@ -228,7 +231,7 @@ impl Candidates {
         fits
     }
 
-    /// Returns parked nodes to their heaps if they are feasible now, because the emptiest domains have more pods.
+    /// Moves parked nodes back to their heaps if the emptiest domain now has enough pods.
     fn unpark(&mut self, neighbours: &Neighbours<'_>) {
         if self.parked.is_empty() {
             return;

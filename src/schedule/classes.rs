@@ -12,25 +12,26 @@ use super::work::{pod_rule_count, requirement_count};
 use crate::resource::ObjectKey;
 use crate::resource::schema::quantity::QuantityError;
 
-/// The maximum number of requirements of all pods in one plan. Reading and comparing that many takes a few
-/// milliseconds. A typical pod has ten.
+/// The maximum total number of requirements (see `work.rs`) of the pods in one plan. Reading and comparing that many
+/// requirements takes a few milliseconds. A typical pod has ten requirements.
 const REQUIREMENTS_MAX: usize = 50_000;
 
-/// The maximum number of its controller's classes that a pod is compared with, newest first. A rollout has two.
+/// A pod is compared with at most this many classes of its controller, starting with the newest class. During a
+/// rollout, a controller has two classes.
 const CLASSES_COMPARED_MAX: usize = 4;
 
 /// Pods that get the same filter results and scores on every node.
 pub(super) struct Class<'a> {
     /// The pods. Never empty.
     pub(super) pods: Vec<&'a (ObjectKey, Arc<Pod>)>,
-    /// The traits of each pod, which other pods' rules select on.
+    /// The traits of each pod, such as its labels. The affinity rules of other pods are matched against these traits.
     pub(super) traits: Vec<Arc<PodTraits>>,
     pub(super) demand: Result<Arc<Demand>, QuantityError>,
 }
 
 impl Class<'_> {
-    /// Whether this pod, which has the same controller, belongs to the class. It compares only what filters and scores
-    /// read, because the rest of a spec may have hundreds of kilobytes.
+    /// Whether `pod` belongs to this class. The pod must have the same controller as the class. Only the fields that
+    /// filters and scores read are compared, because the rest of a spec may have hundreds of kilobytes.
     fn accepts(
         &self,
         pod: &Pod,
@@ -41,7 +42,7 @@ impl Class<'_> {
         let (Some(first_spec), Some(spec)) = (&self.pods[0].1.spec, &pod.spec) else {
             return false;
         };
-        let same_labels = || {
+        let has_same_labels = || {
             let needs_exact_match = has_single_pod_rules || pod_rule_count(first_spec) > 0;
             if needs_exact_match {
                 *self.traits[0] == *traits
@@ -56,26 +57,27 @@ impl Class<'_> {
             && first_spec.node_selector == spec.node_selector
             && first_spec.affinity == spec.affinity
             && first_spec.topology_spread_constraints == spec.topology_spread_constraints
-            && same_labels()
+            && has_same_labels()
     }
 }
 
 /// Groups pods into classes, in order of priority. Pods beyond the work limit of one plan are postponed.
 ///
-/// `has_single_pod_rules` is true if a bound pod has a rule that selects one single pod of a controller.
+/// `has_single_pod_rules` is true if a bound pod has an affinity rule that selects one specific pod of a controller,
+/// for example by the label `statefulset.kubernetes.io/pod-name`.
 pub(super) fn classes<'a>(
     pending: &'a [(ObjectKey, Arc<Pod>)],
     has_single_pod_rules: bool,
     postponed: &mut Vec<ObjectKey>,
 ) -> Vec<Class<'a>> {
-    let mut ordered: Vec<_> = pending.iter().collect();
-    ordered.sort_by_key(|(_, pod)| Reverse(priority(pod)));
+    let mut by_priority: Vec<_> = pending.iter().collect();
+    by_priority.sort_by_key(|(_, pod)| Reverse(priority(pod)));
     let mut classes: Vec<Class<'_>> = Vec::new();
     let mut by_controller = BTreeMap::<(&str, &str), Vec<usize>>::new();
     let mut requirements_read = 0;
-    for item in ordered {
+    for item in by_priority {
         let (key, pod) = item;
-        // The first pod is always taken.
+        // The first pod is never postponed, because `requirements_read` starts at 0.
         if requirements_read > REQUIREMENTS_MAX {
             postponed.push(key.clone());
             continue;
@@ -85,11 +87,11 @@ pub(super) fn classes<'a>(
         let traits = Arc::new(PodTraits::of(key, pod));
         let mut class_indexes =
             controller_uid(pod).map(|uid| by_controller.entry((&key.namespace, uid)).or_default());
-        let latest = class_indexes
+        let newest_indexes = class_indexes
             .iter()
             .flat_map(|indexes| indexes.iter().rev());
-        let mut latest = latest.take(CLASSES_COMPARED_MAX);
-        if let Some(&index) = latest
+        let mut newest_indexes = newest_indexes.take(CLASSES_COMPARED_MAX);
+        if let Some(&index) = newest_indexes
             .find(|index| classes[**index].accepts(pod, &demand, &traits, has_single_pod_rules))
         {
             classes[index].pods.push(item);

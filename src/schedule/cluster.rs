@@ -1,7 +1,7 @@
 //! [`Cluster`] is the scheduler's view of the cluster: each node, with the sum of what its pods use.
 //!
-//! It is updated with each change and never rebuilt. It is cheap to clone, so that a plan works on a copy. Pending pods
-//! are not in it.
+//! The view is updated with each change and is never rebuilt. It is cheap to clone, so each plan works on its own copy.
+//! Pending pods are not counted in the view.
 
 use std::sync::Arc;
 
@@ -27,19 +27,19 @@ pub enum Retry {
     All,
 }
 
-/// The node on which a pod is counted, and what it uses there.
+/// The node on which a pod is counted, and the resources that the pod uses on that node.
 #[derive(Clone, Debug)]
-struct Placed {
+struct Placement {
     node: Arc<str>,
     demand: Arc<Demand>,
     traits: Arc<PodTraits>,
-    /// Whether its binding is under way, and the cache does not show it yet.
+    /// Whether the pod's binding is still being written, so that the cache does not show the pod on the node yet.
     assumed: bool,
 }
 
-/// The nominated node of a pod: the node on which other pods are preempted for it.
+/// The nominated node of a pod. Other pods are evicted from this node to make room for the pod.
 #[derive(Clone, Debug)]
-struct Nominated {
+struct Nomination {
     node: String,
     /// Whether the nomination is not in the cache yet.
     assumed: bool,
@@ -47,19 +47,19 @@ struct Nominated {
 
 /// All nodes, with what their pods use.
 ///
-/// Invariant: each node's sums, and `pods_by_traits`, count exactly the pods in `placed`. A node's list of images may
+/// Invariant: each node's sums, and `pod_index`, count exactly the pods in `placed`. A node's list of images may
 /// include images of pods that have ended.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
     pub(crate) nodes: OrdMap<Arc<str>, Arc<NodeState>>,
-    placed: OrdMap<ObjectKey, Placed>,
-    pub(super) pods_by_traits: PodsByTraits,
+    placed: OrdMap<ObjectKey, Placement>,
+    pub(super) pod_index: PodsByTraits,
     /// The pods that have no node yet but have a nominated node.
-    nominated: OrdMap<ObjectKey, Nominated>,
-    /// The claims and volumes. Only set in the copy for a plan, because a long-lived cache would keep old pods in
-    /// memory.
+    nominated: OrdMap<ObjectKey, Nomination>,
+    /// The cache in which claims and volumes are looked up. It is set only in the copy for a plan, because a long-lived
+    /// clone of the cache would keep old pods in memory.
     pub(super) storage: Cache,
-    /// The nodes by index. Also only set in the copy for a plan.
+    /// The nodes by index. Like `storage`, this field is set only in the copy for a plan.
     numbered_nodes: NumberedNodes,
 }
 
@@ -104,14 +104,14 @@ impl Cluster {
         existing.unwrap_or_else(|| &self.nodes[&self.numbered_nodes.names()[node]])
     }
 
-    /// Whether a pod other than this one has a node and uses the claim.
+    /// Whether `claim` is used by a pod that has a node. `pod` itself is ignored.
     pub(super) fn is_claim_used(&self, claim: &ObjectKey, pod: &ObjectKey) -> bool {
         let others = self.placed.range(ObjectKey::new(&claim.namespace, "")..);
         let mut others = others.take_while(|(key, _)| key.namespace == claim.namespace);
         others.any(|(key, placed)| key != pod && placed.demand.claims.contains(&claim.name))
     }
 
-    /// Applies one change. Returns which pods may run now that did not fit before.
+    /// Applies one change to the view. Returns which of the waiting pods may fit now.
     pub fn apply_change(&mut self, change: &Change, cache: &Cache) -> Retry {
         let retry_all_if = |should_retry: bool| {
             if should_retry {
@@ -121,7 +121,7 @@ impl Cluster {
             }
         };
         if change.prefix == Node::PREFIX {
-            // Heartbeats are not stored.
+            // Heartbeats are not stored, so they do not cause a retry.
             self.refresh_node(cache, &change.key.name);
             retry_all_if(cache.get::<Node>(&change.key).is_some())
         } else if change.prefix == Pod::PREFIX {
@@ -151,8 +151,8 @@ impl Cluster {
         }
     }
 
-    /// Counts a pod on a node before the cache shows it there, because its binding is under way. This ends when the
-    /// cache shows that the pod is bound, ended or gone, or with [`withdraw`](Self::withdraw).
+    /// Counts a pod on a node while the pod's binding is still being written. The assumption ends when the cache shows
+    /// that the pod is bound, has ended or is deleted. [`withdraw`](Self::withdraw) also ends the assumption.
     pub fn assume(&mut self, key: ObjectKey, pod: &Pod, node: &str) {
         let traits = Arc::new(PodTraits::of(&key, pod));
         self.insert_pod(key, node, Arc::new(demand_of(pod)), traits, true);
@@ -164,7 +164,7 @@ impl Cluster {
             Some(node) => {
                 let (node, assumed) = (node.to_owned(), true);
                 self.nominated
-                    .insert(key.clone(), Nominated { node, assumed });
+                    .insert(key.clone(), Nomination { node, assumed });
             }
             None => drop(self.nominated.remove(key)),
         }
@@ -193,7 +193,7 @@ impl Cluster {
         Some((placed.demand.clone(), placed.traits.clone()))
     }
 
-    /// Undoes [`assume`](Self::assume) after a failed binding: counts the pod as the cache shows it.
+    /// Undoes [`assume`](Self::assume) after a failed binding. The pod is then counted according to the cache.
     pub fn withdraw(&mut self, cache: &Cache, key: &ObjectKey) {
         self.forget(key);
         self.refresh_pod(cache, key);
@@ -213,7 +213,7 @@ impl Cluster {
         let pod = cache.get::<Pod>(key);
         let terminated = pod.filter(|pod| is_terminated(pod));
         if let Some((pod, node)) = terminated.and_then(|pod| Some((pod, node_name(pod)?))) {
-            // The pods of a CronJob never run at the same time, but have the same image.
+            // Remember the images of finished pods too. For example, the next pod of a CronJob needs the same image.
             self.update_node(&node.into(), |state| state.remember_images(&images(pod)));
         }
         let pod = pod.filter(|pod| !is_terminated(pod));
@@ -242,8 +242,8 @@ impl Cluster {
         let existing = self.nodes.get_key_value(node);
         let node: Arc<str> = existing.map_or_else(|| node.into(), |(existing, _)| existing.clone());
         self.update_node(&node, |state| state.add(&demand));
-        let placed = Placed {
-            traits: self.pods_by_traits.add(traits, &node),
+        let placed = Placement {
+            traits: self.pod_index.add(traits, &node),
             node,
             demand,
             assumed,
@@ -257,7 +257,7 @@ impl Cluster {
             Some(node) => {
                 let (node, assumed) = (node.to_owned(), false);
                 self.nominated
-                    .insert(key.clone(), Nominated { node, assumed });
+                    .insert(key.clone(), Nomination { node, assumed });
             }
             None if pod.is_some() && self.nominated.get(key).is_some_and(|n| n.assumed) => {}
             None => drop(self.nominated.remove(key)),
@@ -265,14 +265,14 @@ impl Cluster {
     }
 
     pub(super) fn forget(&mut self, key: &ObjectKey) {
-        if let Some(Placed {
+        if let Some(Placement {
             node,
             demand,
             traits,
             ..
         }) = self.placed.remove(key)
         {
-            self.pods_by_traits.remove(&traits, &node);
+            self.pod_index.remove(&traits, &node);
             self.update_node(&node, |state| state.subtract(&demand));
         }
     }
@@ -292,7 +292,8 @@ impl Cluster {
     }
 }
 
-/// The demand of a pod. Validation rejects unparsable resource requests; if one is stored anyway, the demand is zero.
+/// The demand of a pod. Validation rejects resource requests that cannot be parsed. If such a request is stored anyway,
+/// the pod's demand is zero.
 fn demand_of(pod: &Pod) -> Demand {
     Demand::of(pod).unwrap_or_default()
 }

@@ -1,6 +1,6 @@
-//! What one pod uses on a node.
+//! [`Demand`]: the resources, ports, images and claims that one pod uses on a node.
 //!
-//! This is a summary; filters that need more read the pod itself.
+//! A `Demand` is only a summary. Filters that need more details read the pod itself.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,12 +12,14 @@ use crate::resource::cache::pods::{is_terminating, other_requests, requests};
 use crate::resource::cache::storage::claims_of;
 use crate::resource::schema::quantity::QuantityError;
 
-/// CPU that a pod without a request is assumed to use when nodes are compared (Kubernetes' `DefaultMilliCPURequest`).
+/// When nodes are scored, a pod without a CPU request counts as this much CPU (Kubernetes' `DefaultMilliCPURequest`).
 const CPU_MILLIS_DEFAULT: u64 = 100;
-/// The same for memory (Kubernetes' `DefaultMemoryRequest`).
+/// When nodes are scored, a pod without a memory request counts as this much memory (Kubernetes'
+/// `DefaultMemoryRequest`).
 const MEMORY_BYTES_DEFAULT: u64 = 200 << 20;
 
-/// A port on the host: number, protocol, address ("" for all). Sorting puts all addresses of a port together.
+/// A port on the host. An empty `address` means all addresses. Entries with the same port and protocol sort next to
+/// each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HostPort {
     pub(crate) port: i32,
@@ -28,7 +30,7 @@ pub(crate) struct HostPort {
 /// What a pod uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Demand {
-    /// The pod's priority. It may preempt pods with a lower one.
+    /// The pod's priority. The pod may preempt pods with a lower priority.
     pub(crate) priority: i32,
     /// Requested CPU, used by the filter.
     pub(crate) cpu_millis: u64,
@@ -42,11 +44,12 @@ pub(crate) struct Demand {
     pub(crate) other_resources: BTreeMap<String, u64>,
     /// Ports on the host.
     pub(crate) ports: Vec<HostPort>,
-    /// The hashes of its images' names, in order.
+    /// The hashes of the pod's image names, sorted.
     pub(crate) images: Vec<u64>,
-    /// The names of its PersistentVolumeClaims.
+    /// The names of the pod's PersistentVolumeClaims.
     pub(crate) claims: Vec<String>,
-    /// UID of the controller; `None` if the pod is being deleted, so that its replacement may run on the same node.
+    /// The UID of the pod's controller. `None` if the pod is being deleted, so that the scheduler does not avoid this
+    /// node for the pod's replacement.
     pub owner: Option<String>,
 }
 
@@ -77,7 +80,7 @@ pub(crate) fn controller_uid(pod: &Pod) -> Option<&str> {
     controller_of(&pod.metadata).map(|controller| controller.uid.as_str())
 }
 
-/// The hashes of the names of a pod's images, each once.
+/// The hashes of a pod's image names, sorted and without duplicates.
 pub(super) fn images(pod: &Pod) -> Vec<u64> {
     let Some(spec) = &pod.spec else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Which nodes can run a pod: a table of filters, with Kubernetes' order and messages.
+//! Decides which nodes can run a pod. The filters have the same order and the same messages as in Kubernetes.
 //!
 //! The first filter that rejects a node gives the reasons. Rules between pods (`neighbours.rs`) are checked last.
 //! `scores.rs` compares the nodes that pass.
@@ -43,12 +43,13 @@ impl<'a> PodInfo<'a> {
 
 type Filter = fn(PodInfo<'_>, &Node, &NodeState) -> Vec<Reason>;
 
-/// The filters, in Kubernetes' order. The filter `eviction` is Kagero's own.
+/// The filters, in Kubernetes' order. The filter `eviction` exists only in Kagero.
 const FILTERS: [Filter; 8] = [
     cordon, readiness, taint, eviction, selection, ports, resources, volumes,
 ];
 
-/// Why the node cannot run the pod now; empty if it can. `None` if there is no Node object.
+/// Returns the reasons why the node cannot run the pod now. The list is empty if the node can run the pod. Returns
+/// `None` if there is no Node object.
 pub(crate) fn rejections(pod_info: PodInfo<'_>, state: &NodeState) -> Option<Vec<Reason>> {
     let node = state.node.as_deref()?;
     let mut reasons = run_filters(pod_info, node, state);
@@ -60,8 +61,8 @@ pub(crate) fn rejections(pod_info: PodInfo<'_>, state: &NodeState) -> Option<Vec
     Some(reasons)
 }
 
-/// Whether the node can run the pod, ignoring the pod's own rules about other pods. The result of those rules can
-/// change for all nodes with each placement.
+/// Whether the node can run the pod. The pod's own rules about other pods are ignored here, because each placement can
+/// change their result on any node.
 pub(super) fn may_fit(pod_info: PodInfo<'_>, state: &NodeState) -> bool {
     let node = state.node.as_deref();
     node.is_some_and(|node| {
@@ -87,7 +88,7 @@ fn cordon(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
     Vec::new()
 }
 
-/// A node that is not ready counts as tainted, because its life-cycle controller is about to taint it.
+/// A node that is not ready counts as tainted, because the node lifecycle controller will soon add the taint.
 fn readiness(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     if state.ready {
         return Vec::new();
@@ -104,8 +105,8 @@ fn taint(pod_info: PodInfo<'_>, node: &Node, _: &NodeState) -> Vec<Reason> {
     reasons.next().into_iter().collect()
 }
 
-/// A pod with a controller is replaced as soon as its node's machine has a termination notice. On such a node it would
-/// be replaced again and again, whatever it tolerates.
+/// Rejects a node whose machine has a termination notice (the machine will soon be shut down), if the pod has a
+/// controller. On that node, the pod would be replaced at once, again and again. Tolerations do not prevent this.
 fn eviction(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     if state.evicting && pod_info.demand.owner.is_some() {
         return vec![Reason::Evicting];
@@ -128,8 +129,8 @@ fn ports(pod_info: PodInfo<'_>, _: &Node, state: &NodeState) -> Vec<Reason> {
     Vec::new()
 }
 
-/// Lists every insufficient resource, so that users see all at once. Resources that the pod does not request are
-/// ignored.
+/// Lists every resource of which the node has too little, so that users see all problems at once. Resources that the
+/// pod does not request are ignored.
 fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reason> {
     let Demand {
         cpu_millis,
@@ -152,7 +153,7 @@ fn resources(pod_info: PodInfo<'_>, node: &Node, state: &NodeState) -> Vec<Reaso
     }
     for (name, &requested) in other_resources {
         let used = state.other_resources.get(name).copied().unwrap_or_default();
-        // A node that has just started does not know yet how large its disk is.
+        // A node that has just started has not reported its disk size yet. Assume that the disk is large enough.
         let default_max = if name == EPHEMERAL_STORAGE {
             u64::MAX
         } else {

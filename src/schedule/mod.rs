@@ -1,6 +1,7 @@
-//! Scheduling as a pure function from (cluster, pending pods) to bindings, and to reasons for pods that fit nowhere.
+//! The scheduler, as a pure function. It chooses a node for each pending pod, or explains why the pod fits on no node.
 //!
-//! An immutable [`Cluster`] goes in, a [`Plan`] comes out. The write path checks every binding again.
+//! The input is an immutable [`Cluster`], and the output is a [`Plan`]. Each binding is checked again when it is
+//! written.
 
 mod affinity;
 mod candidates;

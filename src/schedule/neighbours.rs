@@ -1,8 +1,9 @@
 //! [`Neighbours`] evaluates the rules between one pending pod and the bound pods: pod affinity, pod anti-affinity and
 //! topology spread.
 //!
-//! The matching pods are counted once per class of pods, per topology domain (a value of a node label). The counts are
-//! then updated with each placement. The rules and messages are the same as in Kubernetes.
+//! A topology domain is one value of a node label, such as `zone-a`. For each class of pods (see `classes.rs`), the
+//! matching pods in each domain are counted once. The counts are then updated with each placement. The rules and
+//! messages are the same as in Kubernetes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
 /// Matching a selector against this many [`PodTraits`] takes as long as checking one node.
 pub(super) const TRAITS_PER_CHECK: usize = 8;
 
-/// The rules of a pending pod about other pods, and the rules of bound pods that select it.
+/// The rules of a pending pod about other pods, and the rules of bound pods that select the pending pod.
 pub(super) struct Neighbours<'a> {
     cache: &'a Cache,
     traits: &'a PodTraits,
@@ -45,9 +46,9 @@ type DomainSums = BTreeMap<String, BTreeMap<String, i64>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RuleScope {
     All,
-    /// The rules about topologies in which all nodes of a group are in the same domain.
+    /// The rules that give the same result for all nodes of a group (see `topology_map.rs`), such as rules about zones.
     Group,
-    /// All other rules.
+    /// All other rules. They must be evaluated for each node.
     Node,
 }
 
@@ -56,16 +57,17 @@ struct Rule<'a> {
     key: &'a str,
     /// The index of the rule's topology in the [`TopologyMap`].
     topology: usize,
+    /// Whether the rule belongs to [`RuleScope::Group`].
     is_wide: bool,
     kind: RuleKind<'a>,
     /// Whether the rule selects the pod itself.
     selects_itself: bool,
-    /// Whether a placed pod of this class counts for the next pod of the class.
+    /// Whether placing a pod of this class increases `tally`.
     counts_itself: bool,
     /// The number of selected pods in each domain.
     tally: Tally,
-    /// The number of this class's pods that were placed in each domain. They have the same rule, so it also applies
-    /// from them to the next pod.
+    /// The number of this class's pods that were placed in each domain. The placed pods have the same rule as the next
+    /// pod, so their rule also selects the next pod.
     placed: BTreeMap<usize, i64>,
 }
 
@@ -136,13 +138,13 @@ impl<'a> Neighbours<'a> {
         for index in neighbours.matching_rules(traits) {
             neighbours.rules[index].counts_itself = true;
         }
-        for (term, pods_per_node) in cluster.pods_by_traits.terms_selecting(traits) {
+        for (term, pods_per_node) in cluster.pod_index.terms_selecting(traits) {
             work += 1;
             if term.selects_pod(traits, cache) {
                 for (node, pods) in pods_per_node {
                     let state = cluster.nodes.get(node);
                     let node = state.and_then(|state| state.node.as_deref());
-                    neighbours.add_term_of_other(term, node, i64::from(*pods));
+                    neighbours.add_bound_pod_term(term, node, i64::from(*pods));
                 }
             }
         }
@@ -151,7 +153,7 @@ impl<'a> Neighbours<'a> {
             .iter()
             .filter_map(|rule| rule.kind.selector().cloned())
             .collect();
-        for (other, pods_per_node) in cluster.pods_by_traits.with_labels(selectors.iter()) {
+        for (other, pods_per_node) in cluster.pod_index.with_labels(selectors.iter()) {
             work += 1;
             let matching_rules = neighbours.matching_rules(other);
             if !matching_rules.is_empty() {
@@ -167,7 +169,7 @@ impl<'a> Neighbours<'a> {
         &self.topology_map
     }
 
-    fn add_term_of_other(&mut self, term: &Term, node: Option<&Node>, pods: i64) {
+    fn add_bound_pod_term(&mut self, term: &Term, node: Option<&Node>, pods: i64) {
         let Some(value) = node.and_then(|node| label(node, &term.topology_key)) else {
             return;
         };
@@ -188,7 +190,8 @@ impl<'a> Neighbours<'a> {
         }
     }
 
-    /// The indexes of the rules that select another pod. Required affinity terms count only if all of them select it.
+    /// The indexes of the rules that select the pod `other`. Required affinity terms are included only if all of these
+    /// terms select `other`.
     fn matching_rules(&self, other: &PodTraits) -> Vec<usize> {
         let is_affinity = |rule: &Rule<'_>| rule.kind.term_kind() == Some(TermKind::Affinity);
         let selects_pod = |rule: &Rule<'_>| match &rule.kind {
@@ -254,7 +257,7 @@ impl<'a> Neighbours<'a> {
     pub(super) fn on_change(&mut self, other: &PodTraits, node: &Node, pods: i64) {
         for term in &other.terms {
             if term.selects_pod(self.traits, self.cache) {
-                self.add_term_of_other(term, Some(node), pods);
+                self.add_bound_pod_term(term, Some(node), pods);
             }
         }
         let matching_rules = self.matching_rules(other);
@@ -268,7 +271,8 @@ impl<'a> Neighbours<'a> {
         }
     }
 
-    /// Rejects the node if the anti-affinity of a bound pod forbids it. Placing more pods cannot change that.
+    /// Rejects the node if the anti-affinity of a bound pod forbids the node. Placing more pods cannot undo this
+    /// rejection.
     pub(super) fn rejection_by_others(&self, node: &Node) -> Option<Reason> {
         let mut anti_affinity_counts = self.anti_affinity_counts.iter();
         let forbids = |(key, values): (&String, &BTreeMap<String, i64>)| {
@@ -280,7 +284,7 @@ impl<'a> Neighbours<'a> {
             .then_some(Reason::ExistingAntiAffinity)
     }
 
-    /// Why the pod's own rules reject this node now, if they do.
+    /// Returns the reason if the pod's own rules reject this node now.
     pub(super) fn rejection(&self, node: &Node) -> Option<Reason> {
         if self.rules.is_empty() {
             return None;
@@ -293,7 +297,7 @@ impl<'a> Neighbours<'a> {
         self.rejection_by_rules(RuleScope::All, node?)
     }
 
-    /// Why a subset of the pod's own rules rejects this node now, if it does.
+    /// Returns the reason if the pod's own rules in `scope` reject this node now.
     pub(super) fn rejection_by_rules(&self, scope: RuleScope, node: usize) -> Option<Reason> {
         let (mut lacks_neighbour, mut has_conflict) = (false, false);
         for rule in self.rules_in(scope) {
@@ -320,7 +324,7 @@ impl<'a> Neighbours<'a> {
                 _ => {}
             }
         }
-        if lacks_neighbour && !self.is_first_of_group() {
+        if lacks_neighbour && !self.is_first_of_its_kind() {
             return Some(Reason::PodAffinity);
         }
         has_conflict.then_some(Reason::PodAntiAffinity)
@@ -335,8 +339,8 @@ impl<'a> Neighbours<'a> {
         })
     }
 
-    /// For a node that a topology spread constraint rejects: the index of that rule, and the number of pods that its
-    /// emptiest domain must reach before the node is feasible.
+    /// If a topology spread constraint rejects the node, returns (index of that rule, pod count). The node becomes
+    /// feasible when the rule's emptiest domain reaches that pod count.
     pub(super) fn unpark_condition(&self, node: usize) -> Option<(usize, i64)> {
         let rules = self.rules.iter().enumerate();
         let mut conditions = rules.filter_map(|(index, rule)| {
@@ -360,8 +364,9 @@ impl<'a> Neighbours<'a> {
         })
     }
 
-    /// Whether the pod has a required affinity to pods like itself, and is the first of them.
-    fn is_first_of_group(&self) -> bool {
+    /// Whether the pod's required affinity selects the pod itself, and no matching pod has a node yet. Such a pod needs
+    /// no neighbour, because otherwise no pod of its kind could ever start.
+    fn is_first_of_its_kind(&self) -> bool {
         let mut affinity_rules = self
             .rules
             .iter()
@@ -369,14 +374,15 @@ impl<'a> Neighbours<'a> {
         affinity_rules.all(|rule| rule.selects_itself && rule.tally.is_empty())
     }
 
-    /// The cost that the affinity terms of bound pods give to this node. Negative if they attract the pod.
+    /// The cost that the affinity terms of bound pods give to this node. The cost is negative if the terms attract the
+    /// pod.
     pub(super) fn affinity_cost_from_others(&self, node: &Node) -> i64 {
         let affinity_weights = self.affinity_weights.iter();
         let weights = affinity_weights.filter_map(|(key, values)| values.get(label(node, key)?));
         -weights.sum::<i64>()
     }
 
-    /// The costs that the pod's own preferences give to a node: first for affinity, then for topology spread.
+    /// The costs that the pod's own preferences give to a node, as `[affinity cost, topology spread cost]`.
     pub(super) fn cost(&self, scope: RuleScope, node: usize) -> [i64; 2] {
         let mut cost = [0, 0];
         for rule in self.rules_in(scope) {
@@ -432,7 +438,7 @@ impl Rule<'_> {
         }
     }
 
-    /// The number of pods that the emptiest domain must have before a domain with `count` pods may get another.
+    /// The number of pods that the emptiest domain must have before a domain with `count` pods may get one more pod.
     fn min_needed_for(&self, spread: &Spread<'_>, count: i64) -> i64 {
         count + i64::from(self.selects_itself) - i64::from(spread.constraint.max_skew)
     }

@@ -18,16 +18,16 @@ const IMAGES_MAX: usize = 50;
 /// One node, with the sum of what its pods use.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeState {
-    /// `None` if pods are bound to a name that has no Node object (yet, or any more).
+    /// `None` if pods are bound to this node name, but the Node object does not exist.
     pub(crate) node: Option<Arc<Node>>,
     pub(crate) ready: bool,
-    /// Whether its machine has a termination notice.
+    /// Whether the node's machine has a termination notice, which means that the machine will soon be shut down.
     pub(crate) evicting: bool,
     pub(crate) cpu_millis_max: u64,
     pub(crate) memory_bytes_max: u64,
     pub(crate) pods_max: u64,
-    /// Sums over the node's pods. The type is wider than one pod's request, because a client may bind any number of
-    /// pods itself.
+    /// This field and the next three are sums over the node's pods. They are `u128` to avoid overflow, because a client
+    /// may bypass the scheduler and bind any number of pods to the node.
     pub(crate) cpu_millis: u128,
     pub(crate) memory_bytes: u128,
     pub(crate) scored_cpu_millis: u128,
@@ -39,8 +39,8 @@ pub(crate) struct NodeState {
     ports: OrdMap<HostPort, u32>,
     /// The number of pods on this node per controller, by the controller's UID.
     pub(crate) owners: OrdMap<String, u32>,
-    /// The images of the pods that ran here most recently, newest last. A pod starts faster on a node that has its
-    /// image.
+    /// The hashes of the images that pods used on this node most recently, newest last. A pod starts faster on a node
+    /// that already has the pod's image.
     pub(super) images: Arc<[u64]>,
     /// The number of pods on this node per priority.
     pub(super) priorities: OrdMap<i32, u32>,
@@ -103,10 +103,10 @@ impl NodeState {
     }
 
     pub(super) fn subtract(&mut self, demand: &Demand) {
-        assert!(self.pods > 0, "only what was added is subtracted");
-        let remaining = self.priorities.remove(&demand.priority).unwrap_or_default();
-        if remaining > 1 {
-            self.priorities.insert(demand.priority, remaining - 1);
+        assert!(self.pods > 0, "the node has no pod to subtract");
+        let pod_count = self.priorities.remove(&demand.priority).unwrap_or_default();
+        if pod_count > 1 {
+            self.priorities.insert(demand.priority, pod_count - 1);
         }
         self.cpu_millis -= u128::from(demand.cpu_millis);
         self.memory_bytes -= u128::from(demand.memory_bytes);
@@ -121,9 +121,9 @@ impl NodeState {
             }
         }
         for port in &demand.ports {
-            let remaining = self.ports.remove(port).unwrap_or_default();
-            if remaining > 1 {
-                self.ports.insert(port.clone(), remaining - 1);
+            let pod_count = self.ports.remove(port).unwrap_or_default();
+            if pod_count > 1 {
+                self.ports.insert(port.clone(), pod_count - 1);
             }
         }
         if let Some(owner) = &demand.owner {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::node_state::NodeState;
 
-/// The nodes that have a Node object, in order. Empty, except in the copy of a cluster for a plan.
+/// The nodes that have a Node object, sorted by name. The list is filled only in the copy of a `Cluster` that a plan
+/// uses.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NumberedNodes {
     names: Arc<[Arc<str>]>,
@@ -36,7 +37,7 @@ impl NumberedNodes {
         &self.names
     }
 
-    /// A node's state, if it has not changed.
+    /// A node's state. `None` if the node has changed since this list was built.
     pub(super) fn state(&self, node: usize) -> Option<&NodeState> {
         self.states[node].as_deref()
     }

@@ -14,18 +14,19 @@ pub struct Binding {
     pub node: String,
 }
 
-/// The result for a batch of pending pods. Each pod is in one of the first four lists.
+/// The result for a batch of pending pods. Each pod is in exactly one of `bindings`, `unschedulable`, `postponed` and
+/// `awaiting_volumes`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Pods that have a node, in the order in which they were placed.
     pub bindings: Vec<Binding>,
-    /// Pods that fit on no node, and why, with Kubernetes' messages.
+    /// Pods that fit on no node, each with a message that gives the reason.
     pub unschedulable: Vec<(ObjectKey, String)>,
     /// Pods that were not considered, because the plan reached its work limit.
     pub postponed: Vec<ObjectKey>,
     /// Pods that can be bound only when their volumes exist.
     pub awaiting_volumes: Vec<ObjectKey>,
-    /// Claims that need a volume, each with the node on which to create it.
+    /// Claims that need a volume, each with the node that was selected for the volume.
     pub selections: BTreeMap<ObjectKey, String>,
     /// The preemptions for some of the pods that fit on no node.
     pub preemptions: Vec<Preemption>,

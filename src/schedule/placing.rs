@@ -1,4 +1,4 @@
-//! Chooses a node for each pod of a class.
+//! Chooses a node for each pod of a class. A class is a set of pods with the same requirements (see `classes.rs`).
 //!
 //! `candidates.rs` finds the best node for each pod. This file records the placements, and preempts other pods if no
 //! node has enough capacity.
@@ -23,12 +23,12 @@ use super::storage::VolumeNeeds;
 use super::topology_map::TopologyMaps;
 use crate::resource::{Cache, ObjectKey};
 
-/// The maximum number of reasons in the message about an unschedulable pod; the most frequent come first. Without a
-/// limit, each node could add its own reason.
+/// The maximum number of reasons in the message about an unschedulable pod. The most frequent reasons are kept. Without
+/// a limit, each node could add its own reason.
 const REASONS_MAX: usize = 10;
-/// The minimum number of feasible nodes to compare, if there are that many. Smaller clusters are always searched fully.
+/// The minimum number of feasible nodes to compare. In a cluster with fewer nodes, all nodes are compared.
 pub(super) const NODES_COMPARED_MIN: usize = 300;
-/// The maximum number of preemptions in one plan. Each takes as long as placing a few hundred pods normally.
+/// The maximum number of preemptions in one plan. One preemption takes as long as a few hundred normal placements.
 const PREEMPTIONS_MAX: usize = 10;
 
 /// The search state that all classes of one plan share.
@@ -54,8 +54,9 @@ impl SearchState<'_> {
         }
     }
 
-    /// The number of feasible nodes to compare for this many pods. As in Kubernetes, a large cluster is not searched
-    /// fully, because the best of a few hundred nodes is almost as good. If these nodes run out, the search continues.
+    /// The number of feasible nodes to compare when placing `pods` pods. As in Kubernetes, a large cluster is not
+    /// searched fully, because the best of a few hundred nodes is almost as good as the best of all nodes. If the
+    /// compared nodes become full, the search continues with more nodes.
     pub(super) fn nodes_to_compare(&self, pods: usize) -> usize {
         self.compared_min.saturating_add(2 * pods)
     }
@@ -173,14 +174,14 @@ impl Placing<'_> {
         PodInfo::of(pod, self.demand, self.needs, &self.neighbours)
     }
 
-    /// The keys of the class's pods after this one.
+    /// The keys of the class's pods that come after the pod at `index`.
     fn keys_after(&self, index: usize) -> impl Iterator<Item = ObjectKey> {
         self.class.pods[index + 1..]
             .iter()
             .map(|(key, _)| key.clone())
     }
 
-    /// Counts a pod on a node, so that the following placements take it into account.
+    /// Counts a pod on a node, so that the following placements take the pod into account.
     fn count_on_node(&mut self, index: usize, node: &str, cluster: &mut Cluster) {
         let (key, traits) = (
             self.class.pods[index].0.clone(),
@@ -190,7 +191,7 @@ impl Placing<'_> {
         self.neighbours.on_placed(node);
     }
 
-    /// Gives a pod its node. Returns whether the next pod can be placed at once.
+    /// Assigns the node `best` to the pod at `index`. Returns whether this plan can also place the class's next pod.
     fn assign_node(
         &mut self,
         index: usize,
@@ -214,7 +215,8 @@ impl Placing<'_> {
             node: best.to_owned(),
         });
         if self.needs.is_exclusive {
-            // The next plan sees that the claim is in use.
+            // Only one pod may use the claim. The next plan will see that the claim is in use, and reject the other
+            // pods.
             plan.postponed.extend(self.keys_after(index));
             return false;
         }
@@ -269,6 +271,7 @@ impl Placing<'_> {
     }
 }
 
+/// Builds the message for a pod that fits on no node. For example:
 /// `0/3 nodes are available: 1 Insufficient cpu, 2 node(s) had untolerated taint {a: b}.`
 fn explain(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
     let node_reasons = cluster.nodes.values();
@@ -284,11 +287,11 @@ fn explain(pod_info: PodInfo<'_>, cluster: &Cluster) -> String {
     }
     let mut counts: Vec<_> = counts.into_iter().collect();
     counts.sort_by_key(|(_, nodes)| Reverse(*nodes));
-    let others = counts.split_off(counts.len().min(REASONS_MAX));
+    let omitted = counts.split_off(counts.len().min(REASONS_MAX));
     let mut reasons: Vec<_> = counts.iter().map(|(r, n)| format!("{n} {r}")).collect();
     reasons.sort();
-    if !others.is_empty() {
-        reasons.push(format!("and {} other reasons", others.len()));
+    if !omitted.is_empty() {
+        reasons.push(format!("and {} other reasons", omitted.len()));
     }
     let mut text = format!("0/{} nodes are available:", node_reasons.len());
     for (position, reason) in reasons.iter().enumerate() {

@@ -15,33 +15,35 @@ use super::placing::{NODES_COMPARED_MIN, SearchState, place};
 use super::work::check_cost;
 use crate::resource::ObjectKey;
 
-/// The maximum number of node checks in one plan. That many take a few milliseconds. With thousands of nodes and pods
-/// that all differ, one plan places only a few pods.
+/// The maximum number of node checks in one plan. That many checks take a few milliseconds. So if there are thousands
+/// of nodes and all pods differ, one plan places only a few pods.
 const CHECKS_MAX: usize = 20_000;
 
-/// Places pods in order of priority, then in the order of `pending`. A whole class is placed at the position of its
-/// first pod. Ties between nodes are broken at random, so that the first nodes of a cluster do not always fill first.
+/// Places pods in order of priority, then in the order of `pending`. All pods of a class are placed together with the
+/// first pod of that class. Ties between nodes are broken at random, so that the same nodes do not always fill up
+/// first.
 pub fn plan(
     cluster: &Cluster,
     pending: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut dyn RngCore,
 ) -> Plan {
-    plan_comparing(NODES_COMPARED_MIN, cluster, pending, entropy)
+    plan_with_nodes_min(NODES_COMPARED_MIN, cluster, pending, entropy)
 }
 
 /// Like [`plan`], but compares at least `nodes_min` nodes for each pod.
-pub(super) fn plan_comparing(
+pub(super) fn plan_with_nodes_min(
     nodes_min: usize,
     cluster: &Cluster,
     pending: &[(ObjectKey, Arc<Pod>)],
     entropy: &mut dyn RngCore,
 ) -> Plan {
     let mut cluster = cluster.with_numbered_nodes();
-    // Not a clone of the cluster: its nodes would be copied when the first pods are placed.
+    // Clone only the cache. If a second clone of the cluster existed, placing a pod would have to copy the shared
+    // nodes.
     let storage = cluster.storage.clone();
     let mut plan = Plan::default();
     let mut reservations = Reservations::of(&cluster);
-    let has_single_pod_rules = cluster.pods_by_traits.has_single_pod_rules();
+    let has_single_pod_rules = cluster.pod_index.has_single_pod_rules();
     let classes = classes(pending, has_single_pod_rules, &mut plan.postponed);
     let mut search_state = SearchState::new(nodes_min, entropy);
     for class in &classes {
@@ -69,9 +71,10 @@ pub(super) fn plan_comparing(
     plan
 }
 
-/// The pods that have a nominated node. Their capacity there is reserved against all pods of lower priority.
+/// Reserves capacity for pods that have a nominated node (the node on which other pods are evicted for them). Pods of
+/// lower priority cannot use the reserved capacity.
 struct Reservations {
-    /// Pods that are not counted yet, with their nodes, lowest priority first.
+    /// Pods whose capacity is not reserved yet, as (priority, pod, nominated node). The lowest priority comes first.
     deferred: Vec<(i32, ObjectKey, String)>,
     /// Pods that are already counted on their nominated nodes.
     active: BTreeMap<ObjectKey, String>,
@@ -91,7 +94,8 @@ impl Reservations {
         }
     }
 
-    /// Reserves capacity for the pods whose priority is at least that of this class, except for the class's own pods.
+    /// Reserves capacity for the pods that have at least the priority of `class`. The pods of `class` itself get no
+    /// reservation, because they are about to be placed.
     fn begin_class(&mut self, cluster: &mut Cluster, class: &Class<'_>) {
         let priority_min = priority(&class.pods[0].1);
         while let Some((_, key, node)) = self

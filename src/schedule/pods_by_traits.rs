@@ -1,7 +1,8 @@
 //! [`PodsByTraits`] counts pods by node, for affinity between pods and for topology spread.
 //!
-//! Pods that look the same to other pods (usually the pods of one controller) share one [`PodTraits`]. So a selector is
-//! matched against a few thousand traits, and not against a hundred thousand pods.
+//! A pod's "traits" are the properties that the rules of other pods depend on, such as its namespace and its labels.
+//! Pods with equal traits (usually the pods of one controller) share one [`PodTraits`]. So a selector is matched
+//! against a few thousand `PodTraits`, and not against a hundred thousand pods.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,9 +31,9 @@ pub(super) struct PodTraits {
     pub(super) labels: BTreeMap<String, String>,
     /// Whether the pod is being deleted.
     pub(super) is_terminating: bool,
-    /// Its affinity and anti-affinity to other pods.
+    /// The pod's affinity and anti-affinity terms about other pods.
     pub(super) terms: Vec<Term>,
-    /// The terms as text, for comparison.
+    /// The terms as JSON text, which is used to compare two `PodTraits`.
     terms_text: String,
 }
 
@@ -58,7 +59,7 @@ impl PodTraits {
         }
     }
 
-    /// Whether the two are equal except for the per-pod labels in [`PER_POD_LABELS`].
+    /// Whether `self` and `other` are equal, ignoring `is_terminating` and the labels in [`PER_POD_LABELS`].
     pub(super) fn is_equivalent(&self, other: &Self) -> bool {
         let shared_labels = |traits: &Self| {
             let labels = traits.labels.clone().into_iter();
@@ -71,7 +72,7 @@ impl PodTraits {
             && (self.labels == other.labels || shared_labels(self) == shared_labels(other))
     }
 
-    /// Whether one of the terms selects on a per-pod label.
+    /// Whether the selector of any term uses a label in [`PER_POD_LABELS`].
     fn selects_single_pod(&self) -> bool {
         self.terms.iter().any(Term::selects_single_pod)
     }
@@ -123,7 +124,7 @@ pub(super) struct Term {
     pub(super) term_kind: TermKind,
     pub(super) topology_key: String,
     pub(super) selector: Option<LabelSelector>,
-    /// The term applies to these namespaces, and to those that `namespace_selector` selects.
+    /// The term applies to pods in these namespaces, and in the namespaces that `namespace_selector` selects.
     namespaces: BTreeSet<String>,
     namespace_selector: Option<LabelSelector>,
 }
@@ -184,8 +185,9 @@ fn selects_single_pod(selector: &LabelSelector) -> bool {
     keys.any(|key| PER_POD_LABELS.contains(&key.as_str()))
 }
 
-/// Adds a requirement to the selector for each of these keys that the pod has as a label. With `In` the value must
-/// equal the pod's own; with `NotIn` it must differ.
+/// Implements `matchLabelKeys` and `mismatchLabelKeys`. For each of `keys` that is in the pod's `labels`, adds a
+/// requirement to the selector. With the operator `In`, a selected pod must have the same value for that label. With
+/// `NotIn`, a selected pod must not have that value.
 pub(super) fn with_label_keys(
     mut selector: LabelSelector,
     operator: &str,
@@ -264,33 +266,34 @@ type LabelHash = u64;
 /// The index key for terms that require no specific label.
 const NO_LABEL: LabelHash = 0;
 
-/// A search uses the selector's rarest label. To find that label, at most this many traits are counted per label.
-const COUNTED_MAX: usize = 1_000;
+/// A search starts from the selector's rarest label. To find that label quickly, counting the `PodTraits` that have a
+/// label stops at this number.
+const TRAITS_COUNTED_MAX: usize = 1_000;
 
-/// One set of traits, and the nodes of the pods that have it.
+/// One `PodTraits`, and the number of pods with these traits on each node.
 #[derive(Clone, Debug)]
 struct PodCount {
     traits: Arc<PodTraits>,
     pods_per_node: PodsPerNode,
 }
 
-/// All pods that have a node. Cheap to clone.
+/// An index of all pods that have a node, grouped by their traits. Cheap to clone.
 ///
-/// Two indexes avoid scanning all traits, of which a large cluster has tens of thousands. One finds the traits that a
-/// selector may match; the other finds the terms that may match a pod. Hashes may collide, so the caller must check
-/// each result.
+/// A large cluster has tens of thousands of `PodTraits`, so scanning them all would be slow. `labels` finds the traits
+/// that a selector may match. `terms` finds the terms that may match a pod. Label hashes may collide, so the caller
+/// must check each result.
 ///
-/// Invariant: `ids` and `counts` hold the same traits. `labels` holds all their labels, and `terms` all their
-/// terms.
+/// Invariant: `ids` and `counts` hold the same traits. `labels` holds all labels of these traits, and `terms` holds all
+/// terms of these traits.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PodsByTraits {
     ids: OrdMap<Arc<PodTraits>, u64>,
     counts: OrdMap<u64, PodCount>,
     labels: OrdSet<(LabelHash, u64)>,
-    /// The terms, indexed by one label that each requires: (label, id of the traits, index of the term).
+    /// The terms, as (label, id of the traits, index of the term). The label is one that the term's selector requires.
     terms: OrdSet<(LabelHash, u64, usize)>,
-    /// The number of traits that have a term which selects on a per-pod label.
-    single_pod_traits: usize,
+    /// The number of `PodTraits` with a term whose selector uses a label in [`PER_POD_LABELS`].
+    single_pod_rule_count: usize,
     next_id: u64,
 }
 
@@ -305,7 +308,7 @@ impl PodsByTraits {
         count.traits.clone()
     }
 
-    /// Counts one pod less on a node.
+    /// Removes one pod from the count of a node.
     pub(super) fn remove(&mut self, traits: &Arc<PodTraits>, node: &Arc<str>) {
         let Some(&id) = self.ids.get(traits) else {
             return;
@@ -329,7 +332,7 @@ impl PodsByTraits {
         self.labels
             .extend(labels_of(&traits).map(|label| (label, id)));
         self.terms.extend(terms_of(&traits, id));
-        self.single_pod_traits += usize::from(traits.selects_single_pod());
+        self.single_pod_rule_count += usize::from(traits.selects_single_pod());
         self.ids.insert(traits.clone(), id);
         let pods_per_node = PodsPerNode::new();
         self.counts.insert(
@@ -349,7 +352,7 @@ impl PodsByTraits {
         for entry in terms_of(traits, id) {
             self.terms.remove(&entry);
         }
-        self.single_pod_traits -= usize::from(traits.selects_single_pod());
+        self.single_pod_rule_count -= usize::from(traits.selects_single_pod());
         self.ids.remove(traits);
         self.counts.remove(&id);
     }
@@ -361,10 +364,10 @@ impl PodsByTraits {
     ) -> impl Iterator<Item = (&Arc<PodTraits>, &PodsPerNode)> {
         let mut ids = BTreeSet::new();
         for selector in selectors {
-            let having_label = |label| self.labels.range((label, 0)..=(label, u64::MAX));
+            let traits_with_label = |label| self.labels.range((label, 0)..=(label, u64::MAX));
             let rarest = required_labels(selector)
-                .min_by_key(|label| having_label(*label).take(COUNTED_MAX).count())
-                .map(having_label);
+                .min_by_key(|label| traits_with_label(*label).take(TRAITS_COUNTED_MAX).count())
+                .map(traits_with_label);
             match rarest {
                 Some(found) => ids.extend(found.map(|(_, id)| *id)),
                 None => ids.extend(self.counts.keys().copied()),
@@ -398,9 +401,9 @@ impl PodsByTraits {
         self.counts.len()
     }
 
-    /// Whether any bound pod has a term that selects on a per-pod label.
+    /// Whether any bound pod has a term whose selector uses a label in [`PER_POD_LABELS`].
     pub(super) fn has_single_pod_rules(&self) -> bool {
-        self.single_pod_traits > 0
+        self.single_pod_rule_count > 0
     }
 }
 

@@ -1,11 +1,11 @@
 //! Preemption: chooses pods to evict from a node, so that a pod of higher priority can run there.
 //!
-//! The search considers each node that could run the pod if all pods of lower priority were gone. It keeps as many of
-//! those pods as fit; the rest are the victims. It then chooses the node with the cheapest victims, in Kubernetes'
-//! order.
+//! The search considers each node that could run the pod if all pods of lower priority were gone. On each such node, as
+//! many of the lower-priority pods as possible stay. The pods that cannot stay are the "victims". The search then
+//! chooses the node whose victims cost least, by the same criteria as Kubernetes.
 //!
-//! Preemption always terminates, because victims always have a lower priority. While they shut down, their node costs
-//! nothing, so it is chosen again and no further pods are evicted.
+//! Preemption always terminates, because victims always have a lower priority. Victims that are already shutting down
+//! cost nothing. So the next search chooses the same node again, and no further pods are evicted.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,7 +28,8 @@ use crate::resource::cache::pods::is_terminating;
 use crate::resource::selector::selects;
 use crate::resource::{Cache, ObjectKey};
 
-/// The maximum number of nodes with possible victims to compare (Kubernetes' `minCandidateNodesAbsolute`).
+/// The search stops after it has found this many nodes on which preemption helps (Kubernetes'
+/// `minCandidateNodesAbsolute`).
 const NODES_COMPARED_MAX: usize = 100;
 
 /// The pods to evict from a node, so that another pod can run there.
@@ -47,7 +48,8 @@ pub struct Preemption {
 pub(super) struct Budgets(BTreeMap<ObjectKey, i32>);
 
 impl Budgets {
-    /// Takes one disruption from each budget that selects the pod. Returns whether all of them allowed one.
+    /// Takes one disruption from each budget that selects the pod. Returns whether all these budgets had a disruption
+    /// left.
     fn spend(&mut self, cache: &Cache, key: &ObjectKey, pod: &Pod) -> bool {
         let mut allowed = true;
         for (budget_key, budget) in cache.in_namespace::<PodDisruptionBudget>(&key.namespace) {
@@ -81,7 +83,7 @@ struct PossibleVictim<'a> {
 }
 
 impl PossibleVictim<'_> {
-    /// The sort key. Less important pods come first: lower priority, then younger.
+    /// The sort key. Pods with a lower priority come first. Among pods of equal priority, younger pods come first.
     fn importance(&self) -> (i32, Reverse<Timestamp>) {
         let status = self.pod.status.as_ref();
         let started = status.and_then(|status| status.start_time.as_ref());
@@ -90,10 +92,11 @@ impl PossibleVictim<'_> {
     }
 }
 
-/// The cost of a node's victims; lower is better. The last element prefers the node that was nominated before.
+/// The cost of a node's victims; lower is better. The elements are compared in this order: budget violations, highest
+/// priority, sum of priorities, number of victims, start time, and whether the node is not the pod's nominated node.
 type VictimCost = (usize, i32, i64, usize, Reverse<Timestamp>, bool);
 
-/// The pod for which victims are searched.
+/// The pending pod that needs other pods to be evicted.
 pub(super) struct Preemptor<'a, 'b> {
     pub(super) key: &'a ObjectKey,
     pub(super) pod: &'a Pod,
@@ -117,7 +120,7 @@ impl Preemptor<'_, '_> {
         }
         let nominated = self.pod.status.as_ref();
         let nominated = nominated.and_then(|status| status.nominated_node_name.as_deref());
-        let first = nominated.and_then(|node| cluster.nodes.get_key_value(node));
+        let nominated_entry = nominated.and_then(|node| cluster.nodes.get_key_value(node));
         let start = entropy.random_range(0..cluster.nodes.len());
         let others = cluster
             .nodes
@@ -125,7 +128,7 @@ impl Preemptor<'_, '_> {
             .skip(start)
             .chain(cluster.nodes.iter().take(start));
         let others = others.filter(|(name, _)| nominated != Some(&***name));
-        let options = first.into_iter().chain(others).filter_map(|(name, state)| {
+        let options = nominated_entry.into_iter().chain(others).filter_map(|(name, state)| {
             let (victims, violations) =
                 self.select_victims(name, state, cluster, cache, budgets)?;
             let is_not_nominated = nominated != Some(&**name);
@@ -150,8 +153,8 @@ impl Preemptor<'_, '_> {
         })
     }
 
-    /// The pods to evict from a node, and how many of them violate a disruption budget. `None` if evicting does not
-    /// help.
+    /// Returns the pods to evict from a node, and the number of these evictions that violate a disruption budget.
+    /// Returns `None` if evictions cannot make the pending pod fit on the node.
     fn select_victims<'c>(
         &mut self,
         name: &str,
@@ -181,10 +184,10 @@ impl Preemptor<'_, '_> {
                 traits,
             })
         });
-        let (leaving, mut others): (Vec<_>, Vec<_>) =
+        let (terminating, mut others): (Vec<_>, Vec<_>) =
             others.partition(|other| is_terminating(other.pod));
         let mut state = state.clone();
-        for other in leaving.iter().chain(&others) {
+        for other in terminating.iter().chain(&others) {
             self.set_present(&mut state, other, false);
         }
         let found = self.fits(&state).then(|| {
@@ -212,8 +215,8 @@ impl Preemptor<'_, '_> {
         });
         // Add the removed pods to `neighbours` again, because its counts are shared by all nodes.
         let removed = match &found {
-            Some((victims, _)) => leaving.iter().chain(victims),
-            None => leaving.iter().chain(&others),
+            Some((victims, _)) => terminating.iter().chain(victims),
+            None => terminating.iter().chain(&others),
         };
         let node = state.node.clone()?;
         for other in removed {
@@ -253,10 +256,10 @@ fn victim_cost(
     // Priorities may be negative, but each victim must cost something.
     let cost =
         |victim: &PossibleVictim<'_>| i64::from(victim.demand.priority) - i64::from(i32::MIN) + 1;
-    let important = victims
+    let top_victims = victims
         .iter()
         .filter(|victim| Some(victim.demand.priority) == highest);
-    let started = important.map(|victim| victim.importance().1.0).min();
+    let started = top_victims.map(|victim| victim.importance().1.0).min();
     (
         violations,
         highest.unwrap_or(i32::MIN),

@@ -1,7 +1,8 @@
-//! [`PendingPods`] holds pods that wait for a node. New pods are due at once; pods that did not fit are due after a
-//! back-off, or when the cluster has changed.
+//! [`PendingPods`] holds pods that wait for a node. A pod is "due" when the scheduler should try to place it. A new pod
+//! is due at once. A pod that did not fit is "parked" until the cluster changes or a delay has passed.
 //!
-//! Pure: `now` is the caller's monotonic clock. It holds only keys; the pods themselves are in the cache.
+//! The queue does no I/O: `now` comes from the caller's monotonic clock. The queue holds only keys, and the pods
+//! themselves are in the cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,19 +17,19 @@ use crate::resource::cache::pods::{is_bound, is_terminated, is_terminating};
 const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
 /// Longest back-off after a relevant change (Kubernetes' `podMaxBackoffSeconds`).
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// A pod that does not fit is tried again after this time even without a relevant change, in case such a change was
-/// overlooked (Kubernetes waits five times as long).
+/// A pod that does not fit is tried again after this delay even if the cluster has not changed. This covers changes
+/// that the scheduler has missed. Kubernetes waits five times as long.
 const UNSCHEDULABLE_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// After this many attempts the back-off is no longer doubled: 2^4 times the first one is more than `BACKOFF_MAX`.
+/// After this many attempts the back-off is no longer doubled, because 2^4 * `BACKOFF_INITIAL` exceeds `BACKOFF_MAX`.
 const ATTEMPTS_COUNTED_MAX: u32 = 4;
-/// The maximum number of pods in one plan. This limits how long one message blocks the node's thread.
+/// The maximum number of pods in one plan. This limits how long the scheduler blocks the node's thread.
 pub const PODS_PER_PLAN_MAX: usize = 100;
-/// The maximum number of pods that become due in one call after a change that may have freed capacity. If a hundred
-/// thousand pods wait, the rest follow in later calls, so that other work is not delayed.
-const FREED_PER_CALL_MAX: usize = 1_000;
+/// The maximum number of pods that one call unparks after a change in the cluster. The remaining pods are unparked in
+/// later calls, so that a hundred thousand parked pods do not delay other work.
+const UNPARKED_PER_CALL_MAX: usize = 1_000;
 
-/// Whether Kagero's scheduler must place a pod: it has no node, has not ended, is not being deleted, has no gates, and
-/// names this scheduler or none.
+/// Whether Kagero's scheduler must place a pod. This is the case if the pod has no node, has not ended, is not being
+/// deleted and has no scheduling gates. Also, its `schedulerName` must be `default-scheduler` or empty.
 pub fn wants_node(pod: &Pod) -> bool {
     let spec = pod.spec.as_ref();
     let scheduler = spec.and_then(|s| s.scheduler_name.as_deref());
@@ -44,11 +45,11 @@ pub fn wants_node(pod: &Pod) -> bool {
 #[derive(Clone, Debug, Default)]
 struct Waiting {
     attempts: u32,
-    /// When it may be tried again after a relevant change.
+    /// The end of the back-off. A change in the cluster does not make the pod due before this time.
     not_before: Duration,
-    /// When it will be tried again; `None` while a plan is being made for it.
+    /// When the pod will be tried again. `None` while the pod is part of a running plan.
     due: Option<Duration>,
-    /// The value of `capacity_changes` when the pod last did not fit; `None` if it does not wait for capacity.
+    /// The value of `capacity_changes` at the pod's last failed attempt. `None` if the pod does not wait for capacity.
     parked: Option<u64>,
     /// The last reason why the pod did not fit. Pods that wait for the same thing have the same message.
     message: String,
@@ -56,7 +57,8 @@ struct Waiting {
 
 /// Pods that wait for a node.
 ///
-/// Invariant: `due` has one entry for each pod in `waiting` whose field `due` is set, and `parked` likewise.
+/// Invariant: `due` has one entry for each pod whose `Waiting::due` is set. `parked` has one entry for each pod whose
+/// `Waiting::parked` is set.
 /// `awaiting_neighbours` is a subset of the pods in `parked`.
 #[derive(Debug, Default)]
 pub struct PendingPods {
@@ -70,7 +72,7 @@ pub struct PendingPods {
 }
 
 impl PendingPods {
-    /// Adds a pod that has no node. A pod that is already here keeps its place and back-off.
+    /// Adds a pod that has no node. A pod that is already in the queue keeps its position and its back-off.
     pub fn add(&mut self, key: ObjectKey, now: Duration) {
         if !self.waiting.contains_key(&key) {
             self.waiting.insert(key.clone(), Waiting::default());
@@ -86,9 +88,10 @@ impl PendingPods {
         }
     }
 
-    /// Takes the pods that are due, at most [`PODS_PER_PLAN_MAX`]. Each must be bound and removed, or given back.
+    /// Takes at most [`PODS_PER_PLAN_MAX`] pods that are due. The caller must later either remove each pod, or give the
+    /// pod back, for example with [`Self::unschedulable`].
     pub fn take(&mut self, now: Duration) -> Vec<ObjectKey> {
-        self.unpark_freed(now);
+        self.unpark_after_capacity_change(now);
         let ready = self.due.iter().take_while(|(at, _)| *at <= now);
         let ready: Vec<_> = ready.take(PODS_PER_PLAN_MAX).cloned().collect();
         for entry in &ready {
@@ -100,7 +103,7 @@ impl PendingPods {
         ready.into_iter().map(|(_, key)| key).collect()
     }
 
-    /// Gives back a pod that did not fit. Returns whether the reason differs from the last one.
+    /// Gives back a pod that did not fit. Returns whether `message` differs from the pod's previous message.
     pub fn unschedulable(
         &mut self,
         key: &ObjectKey,
@@ -121,18 +124,17 @@ impl PendingPods {
         is_new_reason
     }
 
-    /// Marks a pod that was just given back as having rules about other pods. It may fit as soon as another pod gets a
-    /// node.
+    /// Records that a parked pod has rules about other pods. The parked pod may fit as soon as another pod gets a node.
     pub fn await_neighbours(&mut self, key: &ObjectKey) {
         if self.waiting.get(key).is_some_and(|w| w.parked.is_some()) {
             self.awaiting_neighbours.insert(key.clone());
         }
     }
 
-    /// Called when another pod got a node. Pods that wait for this are retried as soon as their back-off allows. If
-    /// very many wait, the rest are retried after the next such change.
+    /// Called when a pod got a node. The pods in `awaiting_neighbours` are retried as soon as their back-off allows. If
+    /// there are too many for one call, the remaining pods are retried in the next call.
     pub fn on_new_neighbour(&mut self, now: Duration) {
-        for _ in 0..FREED_PER_CALL_MAX {
+        for _ in 0..UNPARKED_PER_CALL_MAX {
             let Some(key) = self.awaiting_neighbours.pop_first() else {
                 return;
             };
@@ -149,18 +151,18 @@ impl PendingPods {
         }
     }
 
-    /// Gives back a pod that was not considered. It is due at once, after those that are due already.
+    /// Gives back a pod that the plan did not consider. The pod is due at once, behind the pods that are already due.
     pub fn postpone(&mut self, key: &ObjectKey, now: Duration) {
         self.set_due(key, now);
     }
 
-    /// Gives back a pod whose volumes are being created. It is due when its claims change, or after a minute.
+    /// Gives back a pod whose volumes are being created. The pod is due when its claims change, or after a minute.
     pub fn await_volumes(&mut self, key: &ObjectKey, now: Duration) {
         self.set_due(key, now + UNSCHEDULABLE_RETRY_DELAY);
     }
 
-    /// Makes a pod due because its claims have changed. Returns false if the pod is unknown, or is being planned and
-    /// may still be given back.
+    /// Makes a pod due because its claims have changed. Returns false if the pod is not in the queue, or is part of a
+    /// running plan.
     pub fn wake(&mut self, key: &ObjectKey, now: Duration) -> bool {
         let is_queued = self
             .waiting
@@ -178,16 +180,16 @@ impl PendingPods {
         self.capacity_changes += 1;
     }
 
-    /// When there will be work. A time not after `now` means at once.
+    /// The time at which the next pod is due. The time may be in the past.
     pub fn next_due(&self) -> Option<Duration> {
-        if self.next_freed().is_some() {
+        if self.next_to_unpark().is_some() {
             return Some(Duration::ZERO);
         }
         self.due.first().map(|(at, _)| *at)
     }
 
     /// The next pod whose last failed attempt was before the last change of capacity.
-    fn next_freed(&self) -> Option<&ObjectKey> {
+    fn next_to_unpark(&self) -> Option<&ObjectKey> {
         let first = self
             .parked
             .first()
@@ -196,9 +198,9 @@ impl PendingPods {
     }
 
     /// Makes a limited number of parked pods due, because they may fit now.
-    fn unpark_freed(&mut self, now: Duration) {
-        for _ in 0..FREED_PER_CALL_MAX {
-            let Some(key) = self.next_freed().cloned() else {
+    fn unpark_after_capacity_change(&mut self, now: Duration) {
+        for _ in 0..UNPARKED_PER_CALL_MAX {
+            let Some(key) = self.next_to_unpark().cloned() else {
                 return;
             };
             self.unpark(&key);
@@ -234,7 +236,7 @@ impl PendingPods {
         let waiting = self.waiting.get_mut(key)?;
         let backoff = (BACKOFF_INITIAL * 2_u32.pow(waiting.attempts)).min(BACKOFF_MAX);
         waiting.attempts = (waiting.attempts + 1).min(ATTEMPTS_COUNTED_MAX);
-        // Half of it is jitter, so that pods that failed together are not tried again together.
+        // Up to half of the back-off is random, so that pods that failed together are not tried again together.
         waiting.not_before = now + backoff / 2 + backoff.mul_f64(entropy.random_range(0.0..0.5));
         Some(waiting.not_before)
     }
@@ -301,10 +303,10 @@ mod tests {
     }
 
     #[test]
-    fn a_hundred_thousand_waiting_pods_become_due_in_batches() {
+    fn many_parked_pods_become_due_in_batches() {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut pods = PendingPods::default();
-        let count = 3 * FREED_PER_CALL_MAX;
+        let count = 3 * UNPARKED_PER_CALL_MAX;
         for at in 0..count {
             pods.add(key(&at.to_string()), seconds(0));
         }
@@ -319,7 +321,7 @@ mod tests {
         pods.on_capacity_freed();
         for left in [2, 1, 0] {
             pods.take(seconds(0));
-            assert_eq!(pods.parked.len(), left * FREED_PER_CALL_MAX);
+            assert_eq!(pods.parked.len(), left * UNPARKED_PER_CALL_MAX);
         }
         assert!(pods.next_due().unwrap() <= seconds(1));
         for at in 0..count {
@@ -361,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_removed_while_being_planned_does_not_come_back() {
+    fn a_pod_removed_while_being_planned_is_not_queued_again() {
         let mut entropy = StdRng::seed_from_u64(1);
         let mut pods = PendingPods::default();
         pods.add(key("a"), seconds(0));

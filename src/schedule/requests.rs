@@ -1,6 +1,6 @@
-//! The scheduler's writes: a binding, and the condition of a pod that fits nowhere.
+//! Builds the scheduler's write requests: binding a pod, marking a pod as unschedulable, and evicting a pod.
 //!
-//! The actor creates the events, once these writes have succeeded.
+//! The scheduler's actor creates the Events after these writes have succeeded.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
@@ -14,7 +14,7 @@ const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",
 };
 
-/// Creates `pods/<name>/binding`, only for the pod with this UID.
+/// Creates `pods/<name>/binding`. The request includes the pod's UID, so it cannot bind a newer pod with the same name.
 pub fn bind(pod: &Pod, binding: &Binding) -> Request {
     let body = json!({
         "apiVersion": "v1",
@@ -29,7 +29,7 @@ pub fn bind(pod: &Pod, binding: &Binding) -> Request {
     request(&binding.pod, "binding", Verb::Create(body))
 }
 
-/// Sets the condition `PodScheduled` to false with the reason, and sets the pod's nominated node if it has one. Returns
+/// Sets the condition `PodScheduled` to false with `message`, and sets the pod's nominated node to `nominated`. Returns
 /// `None` if the pod's status already has these values.
 pub fn mark_unschedulable(
     key: &ObjectKey,
@@ -61,7 +61,7 @@ pub fn mark_unschedulable(
         "metadata": { "uid": pod.metadata.uid },
         "status": { "conditions": [condition], "nominatedNodeName": nominated },
     });
-    // A strategic patch, so that the agent's conditions of other types stay.
+    // A strategic merge patch keeps the conditions of other types, which the node's agent writes.
     Some(request(
         key,
         "status",
@@ -69,7 +69,8 @@ pub fn mark_unschedulable(
     ))
 }
 
-/// Evicts a pod for one of higher priority. The condition shows the pod's Job that the pod did not fail by itself.
+/// Evicts a pod to make room for a pod of higher priority. The condition `DisruptionTarget` tells the Job controller
+/// that the evicted pod did not fail by itself.
 pub fn evict(key: &ObjectKey, pod: &Pod, now: Timestamp) -> [Request; 2] {
     let condition = json!({
         "type": "DisruptionTarget",

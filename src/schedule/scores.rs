@@ -1,8 +1,8 @@
-//! A table of costs that ranks the nodes which can run a pod.
+//! Ranks the nodes that can run a pod, by computing a list of costs for each node.
 //!
-//! Costs are compared one after the other, not summed with weights as in Kubernetes. Machines may disappear at any
-//! time, so a few percent of load must not outweigh spreading a controller's pods. `candidates.rs` breaks ties at
-//! random.
+//! Kubernetes adds up weighted scores. Kagero instead compares the costs one after the other, so a later cost only
+//! breaks ties. The reason is that machines may disappear at any time. Spreading a controller's pods is therefore more
+//! important than a small difference in load. If all costs are equal, `candidates.rs` chooses at random.
 
 use super::affinity;
 use super::filters::PodInfo;
@@ -14,24 +14,25 @@ use crate::resource::cache::taints::{taints, tolerates};
 /// Costs of one node for one pod, the most important first; lower is better.
 pub(crate) type Cost = [i64; SCORES.len()];
 
-/// Utilization is compared in steps of this size. Within one step, a node that has the pod's images is better.
+/// Utilization is first compared in steps of this size. Among nodes in the same step, a node that has the pod's images
+/// is better.
 const UTILIZATION_STEP_PERMILLE: i64 = 100;
 
 type Score = fn(PodInfo<'_>, &NodeState) -> i64;
 
 const SCORES: [Score; 9] = [
-    avoided_taints,
+    untolerated_soft_taints,
     missed_preferences,
     affinity_cost_from_others,
     |_, _| 0, // topology spread that is not required, see `add_neighbour_cost`
-    replicas_here,
+    replicas_on_node,
     |pod_info, state| allocated_permille(pod_info, state) / UTILIZATION_STEP_PERMILLE,
     missing_images,
     allocated_permille,
-    pods_here,
+    pods_on_node,
 ];
 
-/// The cost of placing the pod on the node, without [`add_neighbour_cost`].
+/// The cost of placing the pod on the node. It does not include the costs that [`add_neighbour_cost`] adds.
 pub(crate) fn cost(pod_info: PodInfo<'_>, state: &NodeState) -> Cost {
     SCORES.map(|score| score(pod_info, state))
 }
@@ -43,7 +44,7 @@ pub(super) fn add_neighbour_cost(mut cost: Cost, [preferred, spread]: [i64; 2]) 
     cost
 }
 
-fn avoided_taints(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
+fn untolerated_soft_taints(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let taints = state.node.as_deref().map(taints).unwrap_or_default();
     let soft = taints.iter().filter(|t| t.effect == "PreferNoSchedule");
     soft.filter(|t| !tolerates(pod_info.pod, t)).count() as i64
@@ -63,13 +64,13 @@ fn affinity_cost_from_others(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     })
 }
 
-fn replicas_here(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
+fn replicas_on_node(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let owner = pod_info.demand.owner.as_ref();
     let replicas = owner.and_then(|owner| state.owners.get(owner));
     replicas.copied().map_or(0, i64::from)
 }
 
-/// The mean of CPU and memory use with the pod placed, in thousandths of the node's capacity.
+/// The average of the node's CPU use and memory use after the pod is placed, in thousandths of the node's capacity.
 fn allocated_permille(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     let permille = |used: u128, max: u64| {
         i64::try_from(used * 1_000 / u128::from(max.max(1))).unwrap_or(i64::MAX)
@@ -85,6 +86,6 @@ fn missing_images(pod_info: PodInfo<'_>, state: &NodeState) -> i64 {
     images.filter(|image| !state.images.contains(image)).count() as i64
 }
 
-fn pods_here(_: PodInfo<'_>, state: &NodeState) -> i64 {
+fn pods_on_node(_: PodInfo<'_>, state: &NodeState) -> i64 {
     state.pods as i64
 }

@@ -1,7 +1,7 @@
 //! Checks that the volumes of a pod's PersistentVolumeClaims can be used on a node, or can be created there.
 //!
 //! A pod whose claims have no volumes yet is not bound at once. The chosen node is written into the claims, so that the
-//! volumes are created there. The pod is placed again when they exist.
+//! volumes are created on that node. The pod is scheduled again when the volumes exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::resource::{Cache, ObjectKey, Request, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:scheduler",
 };
-/// The condition in which a claim's controller reports why the claim has no volume, or cannot use it.
-const BOUND: &str = "kagero.dev/Bound";
+/// The type of a claim's condition. Its message says why the claim has no volume, or why the volume cannot be used.
+const BOUND_CONDITION: &str = "kagero.dev/Bound";
 
 /// What a pod's claims require of a node.
 #[derive(Debug, Default)]
 pub(super) struct VolumeNeeds<'a> {
-    /// The volumes of those claims that have one.
+    /// The volumes of the claims that are already bound.
     volumes: Vec<&'a PersistentVolume>,
     /// Unbound claims. Their volumes will be created or found on the node that is chosen for the pod.
     unbound_claims: Vec<(ObjectKey, &'a PersistentVolumeClaim)>,
-    /// Only one pod at a time may use one of the claims.
+    /// Whether one of the claims is `ReadWriteOncePod`, so that only one pod at a time may use that claim.
     pub(super) is_exclusive: bool,
     cache: Option<&'a Cache>,
 }
@@ -48,14 +48,14 @@ impl<'a> VolumeNeeds<'a> {
             cache: Some(cache),
             ..Self::default()
         };
-        for used in claims_of(pod) {
-            let name = &used.claim;
+        for claim_use in claims_of(pod) {
+            let name = &claim_use.claim;
             let claim_key = ObjectKey::new(&key.namespace, name);
             let claim = match cache.get::<PersistentVolumeClaim>(&claim_key) {
                 Some(claim) => claim,
-                None if used.ephemeral => {
+                None if claim_use.ephemeral => {
                     return Err(format!(
-                        "persistentvolumeclaim {name:?} of the pod is not made yet"
+                        "persistentvolumeclaim {name:?} of the pod is not created yet"
                     ));
                 }
                 None => return Err(format!("persistentvolumeclaim {name:?} not found")),
@@ -76,8 +76,8 @@ impl<'a> VolumeNeeds<'a> {
                 needs.is_exclusive = true;
             }
             if let Some(volume) = bound_volume(cache, &claim_key) {
-                // If the volume's node is gone, the claim's controller explains that better than "no node matches"
-                // does.
+                // If the volume's node is gone, report the message from the claim's condition. That message is more
+                // helpful than "no node matches".
                 let is_reachable = cache
                     .list::<Node>()
                     .any(|(_, node)| is_usable_on(volume, node));
@@ -149,11 +149,11 @@ fn unbound_message(claim: &PersistentVolumeClaim) -> Option<&str> {
     let conditions = claim.status.as_ref()?.conditions.as_ref()?;
     let condition = conditions
         .iter()
-        .find(|condition| condition.type_ == BOUND)?;
+        .find(|condition| condition.type_ == BOUND_CONDITION)?;
     condition.message.as_deref()
 }
 
-/// Writes into a claim the node on which its volume must be created.
+/// Annotates a claim with the node on which the claim's volume must be created.
 pub fn select_node(claim: &ObjectKey, node: &str) -> Request {
     let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node}}});
     WRITER.patch::<PersistentVolumeClaim>(claim, patch)
@@ -164,12 +164,12 @@ pub fn select_node(claim: &ObjectKey, node: &str) -> Request {
 pub struct AwaitedClaims {
     /// Each pod's claims.
     claims: BTreeMap<ObjectKey, Vec<ObjectKey>>,
-    /// The same pairs, by claim.
+    /// The pods that wait for each claim. This is the reverse of `claims`.
     pods: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
 }
 
 impl AwaitedClaims {
-    /// Sets which claims a pod waits for; `None` if it waits no longer.
+    /// Records that `pod` waits for its claims. If `pod` is `None`, the pod with this key no longer waits.
     pub fn set(&mut self, key: &ObjectKey, pod: Option<&Arc<Pod>>) {
         for claim in self.claims.remove(key).into_iter().flatten() {
             let pods = self.pods.get_mut(&claim);

@@ -1,11 +1,11 @@
-//! [`Tally`] counts pods in the domains of a topology, and always knows the smallest count.
+//! [`Tally`] counts the pods in each domain of a topology, for example in each zone. It also tracks the smallest count.
 
 /// The number of pods in each domain.
 ///
 /// Invariant: `min_count` is the smallest count, and `domains_at_min` the number of domains that have it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tally {
-    /// `None` for a domain that is not eligible.
+    /// The count of each domain. `None` for a domain that is not eligible, which means that the pod's rule ignores it.
     counts: Vec<Option<i64>>,
     domains: usize,
     min_count: i64,

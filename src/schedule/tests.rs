@@ -1,4 +1,4 @@
-//! The scheduler's decisions: where pods go, and the message about those that fit nowhere.
+//! Tests where the scheduler places pods, and the messages for pods that fit on no node.
 
 mod oracle;
 
@@ -15,7 +15,7 @@ use super::{Cluster, Plan, Retry, plan};
 use crate::resource::{Cache, ObjectKey};
 use crate::store::{Command, Operation, ProposalId, Store, Transaction};
 
-/// Nodes and pods, as the cache would hold them.
+/// Builds a cache from pairs of (key prefix, object), such as `("pods", pod)`.
 pub(super) fn cache(objects: &[(&str, Value)]) -> Cache {
     let mut store = Store::new();
     let operations = objects.iter().map(|(prefix, object)| {
@@ -74,13 +74,13 @@ pub(super) fn pod(name: &str, spec: Value) -> (ObjectKey, Arc<Pod>) {
 
 pub(super) fn replicas(owner: &str, count: usize, spec: &Value) -> Vec<(ObjectKey, Arc<Pod>)> {
     let reference = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": owner, "uid": owner, "controller": true}]);
-    let one = |at| {
+    let replica = |at| {
         let (key, pod) = pod(&format!("{owner}-{at:04}"), spec.clone());
         let mut pod = Arc::unwrap_or_clone(pod);
         pod.metadata.owner_references = Some(serde_json::from_value(reference.clone()).unwrap());
         (key, Arc::new(pod))
     };
-    (0..count).map(one).collect()
+    (0..count).map(replica).collect()
 }
 
 fn requesting(cpu: &str, memory: &str) -> Value {
@@ -91,14 +91,14 @@ fn run(cache: &Cache, pods: &[(ObjectKey, Arc<Pod>)]) -> Plan {
     plan(&Cluster::of(cache), pods, &mut StdRng::seed_from_u64(3))
 }
 
-fn counts(plan: &Plan) -> Vec<usize> {
-    let mut counts = BTreeMap::<&str, usize>::new();
+fn pods_per_node(plan: &Plan) -> Vec<usize> {
+    let mut pods_per_node = BTreeMap::<&str, usize>::new();
     for binding in &plan.bindings {
-        *counts.entry(&binding.node).or_default() += 1;
+        *pods_per_node.entry(&binding.node).or_default() += 1;
     }
-    let mut counts: Vec<_> = counts.into_values().collect();
-    counts.sort_unstable();
-    counts
+    let mut pods_per_node: Vec<_> = pods_per_node.into_values().collect();
+    pods_per_node.sort_unstable();
+    pods_per_node
 }
 
 fn failure_message(cache: &Cache, spec: Value) -> String {
@@ -117,7 +117,7 @@ fn a_hundred_equal_pods_spread_evenly_over_three_nodes() {
             &pods,
             &mut StdRng::seed_from_u64(seed),
         );
-        assert_eq!(counts(&plan), [33, 33, 34]);
+        assert_eq!(pods_per_node(&plan), [33, 33, 34]);
     }
 }
 
@@ -142,7 +142,7 @@ fn pods_spread_over_unequal_nodes_and_batches() {
 }
 
 #[test]
-fn pods_without_a_controller_go_where_least_is_allocated() {
+fn a_pod_without_a_controller_goes_to_the_least_loaded_node() {
     let busy = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": {"nodeName": "n1", "containers": requesting("2", "1Gi")["containers"]}});
     let cache = cache(&[
         node("n1", "4", "8Gi"),
@@ -152,18 +152,18 @@ fn pods_without_a_controller_go_where_least_is_allocated() {
     assert_eq!(run(&cache, &[pod("p", json!({}))]).bindings[0].node, "n2");
 }
 
-/// The image is on a node where a pod of a CronJob ran before.
+/// Node n2 has the image, because a finished pod used the image there.
 #[test]
-fn a_pod_goes_where_its_image_is_if_nodes_are_about_as_full() {
+fn a_pod_prefers_the_node_with_its_image_if_the_load_is_similar() {
     let nodes = ["n1", "n2", "n3"].map(|name| node(name, "4", "8Gi"));
     let container = |image: &str, cpu: &str| json!({"containers": [{"name": "c", "image": image, "resources": {"requests": {"cpu": cpu}}}]});
-    let mut before = container("backup:1", "3");
-    before["nodeName"] = json!("n2");
-    let before = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": before, "status": {"phase": "Succeeded"}});
+    let mut finished = container("backup:1", "3");
+    finished["nodeName"] = json!("n2");
+    let finished = json!({"metadata": {"name": "b", "namespace": "default"}, "spec": finished, "status": {"phase": "Succeeded"}});
     let mut busy = container("other", "2");
     busy["nodeName"] = json!("n2");
     let busy = json!({"metadata": {"name": "c", "namespace": "default"}, "spec": busy});
-    let mut objects: Vec<_> = nodes.into_iter().chain([("pods", before)]).collect();
+    let mut objects: Vec<_> = nodes.into_iter().chain([("pods", finished)]).collect();
     let next = || [pod("p", container("backup:1", "100m"))];
     for seed in 0..9 {
         let cluster = Cluster::of(&cache(&objects));
@@ -233,9 +233,9 @@ fn unschedulable_pod_is_explained_in_kubernetes_words() {
     );
 }
 
-/// The pod is a replacement, because its node has a termination notice, and it tolerates that taint as well.
+/// The pods tolerate all taints, so only the `eviction` filter can reject the node.
 #[test]
-fn replaced_pod_is_not_placed_on_a_node_that_goes_away() {
+fn a_pod_with_a_controller_avoids_a_node_with_a_termination_notice() {
     let notice = json!({"incarnation": "0a", "since": "2026-01-01T00:00:00Z", "deadline": "2026-01-01T00:00:30Z"});
     let notice = notice.to_string();
     let annotations =
@@ -268,7 +268,7 @@ fn replaced_pod_is_not_placed_on_a_node_that_goes_away() {
 fn a_batch_never_exceeds_the_capacity_of_nodes() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "1500m", "8Gi")]);
     let plan = run(&cache, &replicas("web", 10, &requesting("500m", "1Mi")));
-    assert_eq!(counts(&plan), [3, 4]);
+    assert_eq!(pods_per_node(&plan), [3, 4]);
     assert_eq!(plan.unschedulable.len(), 3);
     assert_eq!(
         plan.unschedulable[0].1,
@@ -280,7 +280,7 @@ fn a_batch_never_exceeds_the_capacity_of_nodes() {
 fn schedule_by_cpu() {
     let cache = cache(&[node("n1", "2", "8Gi"), node("n2", "2", "8Gi")]);
     let plan = run(&cache, &replicas("filler", 5, &requesting("1", "1Mi")));
-    assert_eq!(counts(&plan), [2, 2]);
+    assert_eq!(pods_per_node(&plan), [2, 2]);
     let why = "0/2 nodes are available: 2 Insufficient cpu.";
     assert_eq!(plan.unschedulable[0].1, why);
 }
@@ -311,8 +311,8 @@ fn schedule_hostport_conflict() {
             json!({"containers": [{"name": "c", "ports": [port]}]}),
         )
     };
-    let one = cache(&[node("n1", "4", "8Gi")]);
-    let plan = run(&one, &[port("a", "0.0.0.0"), port("b", "127.0.0.1")]);
+    let single_node = cache(&[node("n1", "4", "8Gi")]);
+    let plan = run(&single_node, &[port("a", "0.0.0.0"), port("b", "127.0.0.1")]);
     assert_eq!((plan.bindings.len(), plan.unschedulable.len()), (1, 1));
 }
 
@@ -322,7 +322,7 @@ fn a_host_port_is_assigned_once_per_node() {
     let port =
         json!({"containers": [{"name": "c", "ports": [{"containerPort": 80, "hostPort": 80}]}]});
     let plan = run(&cache, &replicas("web", 3, &port));
-    assert_eq!(counts(&plan), [1, 1]);
+    assert_eq!(pods_per_node(&plan), [1, 1]);
     assert_eq!(
         plan.unschedulable[0].1,
         "0/2 nodes are available: 2 node(s) didn't have free ports for the requested pod ports."
@@ -344,8 +344,8 @@ fn hostport_no_conflict() {
         port("b", "10.0.0.1", "TCP"),
         port("c", "10.0.0.1", "UDP"),
     ];
-    let one = cache(&[node("n1", "4", "8Gi")]);
-    assert_eq!(run(&one, &all).bindings.len(), 3);
+    let single_node = cache(&[node("n1", "4", "8Gi")]);
+    assert_eq!(run(&single_node, &all).bindings.len(), 3);
 }
 
 #[test]
@@ -393,7 +393,7 @@ fn the_cluster_view_follows_changes_and_assumed_pods() {
     assert_eq!(
         cluster.apply_change(&change, &cache_without),
         Retry::All,
-        "a pod that left makes room"
+        "all pods should be retried after a pod has left"
     );
     assert_eq!(plan(&cluster, &pending, &mut entropy).bindings.len(), 1);
     cluster.assume(pending[0].0.clone(), &pending[0].1, "n1");
@@ -430,10 +430,10 @@ fn devices_are_limited_to_what_a_node_reports() {
 #[test]
 fn the_disk_of_a_node_is_not_overcommitted() {
     let disk = json!({"status": {"allocatable": {"ephemeral-storage": "10Gi"}}});
-    let one = with(node("n1", "8", "32Gi"), disk);
+    let node_with_disk = with(node("n1", "8", "32Gi"), disk);
     let spec = json!({"containers": [{"name": "c", "resources": {"requests": {"ephemeral-storage": "4Gi"}}}]});
     let plan = run(
-        &cache(std::slice::from_ref(&one)),
+        &cache(std::slice::from_ref(&node_with_disk)),
         &replicas("web", 3, &spec),
     );
     assert_eq!(plan.bindings.len(), 2);
@@ -441,7 +441,7 @@ fn the_disk_of_a_node_is_not_overcommitted() {
         plan.unschedulable[0].1,
         "0/1 nodes are available: 1 Insufficient ephemeral-storage."
     );
-    let both = cache(&[one, node("n2", "8", "32Gi")]);
+    let both = cache(&[node_with_disk, node("n2", "8", "32Gi")]);
     assert_eq!(run(&both, &replicas("web", 5, &spec)).bindings.len(), 5);
 }
 
@@ -469,7 +469,7 @@ fn with_thousands_of_nodes_one_plan_places_only_some_distinct_pods() {
 #[test]
 fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
     let cache = cache(&["n1", "n2", "n3"].map(|n| node(n, "64", "256Gi")));
-    let one = |n: usize| {
+    let pod_with_env = |n: usize| {
         let env = json!([{"name": "N", "value": n.to_string()}]);
         replicas(
             "web",
@@ -480,18 +480,19 @@ fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
         .1
     };
     let pods: Vec<_> = (0..30)
-        .map(|n| (ObjectKey::new("default", format!("web-{n:04}")), one(n)))
+        .map(|n| (ObjectKey::new("default", format!("web-{n:04}")), pod_with_env(n)))
         .collect();
     assert_eq!(
         super::classes::classes(&pods, false, &mut Vec::new()).len(),
         1
     );
-    assert_eq!(counts(&run(&cache, &pods)), [10, 10, 10]);
+    assert_eq!(pods_per_node(&run(&cache, &pods)), [10, 10, 10]);
 }
 
-/// Each pod has tens of thousands of requirements of its own, so one plan places few of them, and the others follow.
+/// Each pod has 20,000 ports, and each port counts as a requirement. So one plan places a few pods and postpones the
+/// rest.
 #[test]
-fn pods_that_ask_for_very_much_are_planned_few_at_a_time() {
+fn pods_with_very_many_requirements_are_planned_in_small_batches() {
     let cache = cache(&[node("n1", "64", "256Gi")]);
     let pods: Vec<_> = (0..50_usize)
         .map(|n| {

@@ -33,7 +33,7 @@ pub(super) fn check_cost(pod: &Pod) -> usize {
 /// An upper bound for the work of finding the pods that this pod's rules select, in node checks.
 fn selector_cost(cluster: &Cluster, pod: &Pod) -> usize {
     let rules = pod.spec.as_ref().map_or(0, pod_rule_count);
-    cluster.pods_by_traits.len() * rules / TRAITS_PER_CHECK
+    cluster.pod_index.len() * rules / TRAITS_PER_CHECK
 }
 
 /// Whether the choice of a node for this pod depends on other pods, through affinity or topology spread.

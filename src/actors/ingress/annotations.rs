@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kagero_ingress::{AddressRanges, Protocol};
 
-use crate::resource::validate::ingress::{NGINX, restricts_access};
+use crate::resource::validate::ingress::{NGINX_PREFIX, restricts_access};
 
 /// The default timeout for a backend that sends no data. nginx uses a minute, which is too short for slow responses and
 /// long polling.
@@ -68,12 +68,12 @@ pub(super) enum Tls {
 
 /// Reads the annotations.
 pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> AnnotationSettings {
-    let get = |name: &str| Some(annotations?.get(&format!("{NGINX}{name}"))?.trim());
+    let get = |name: &str| Some(annotations?.get(&format!("{NGINX_PREFIX}{name}"))?.trim());
     let is_true = |name: &str| get(name) == Some("true");
     let text = |name: &str| get(name).filter(|text| !text.is_empty()).map(str::to_owned);
     let mut closed_reason = annotations.and_then(unsupported_restriction);
     let mut reject_invalid = |name: &str| {
-        let reason = || format!("closed: the value of the annotation {NGINX}{name} cannot be read");
+        let reason = || format!("closed: the value of the annotation {NGINX_PREFIX}{name} cannot be read");
         closed_reason.get_or_insert_with(reason);
     };
     let mut ranges = |name: &str| {
@@ -139,7 +139,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
 /// The reason to refuse all requests, if an annotation restricts access in a way that Kagero does not support.
 fn unsupported_restriction(annotations: &BTreeMap<String, String>) -> Option<String> {
     let (name, _) = annotations.iter().find(|(name, value)| {
-        let name = name.strip_prefix(NGINX);
+        let name = name.strip_prefix(NGINX_PREFIX);
         name.is_some_and(|name| restricts_access(name, value))
     })?;
     Some(format!(
@@ -177,7 +177,7 @@ mod tests {
 
     fn settings_of(pairs: &[(&str, &str)]) -> AnnotationSettings {
         let pairs = pairs.iter();
-        let pairs = pairs.map(|(name, value)| (format!("{NGINX}{name}"), (*value).to_owned()));
+        let pairs = pairs.map(|(name, value)| (format!("{NGINX_PREFIX}{name}"), (*value).to_owned()));
         read(Some(&pairs.collect()))
     }
 

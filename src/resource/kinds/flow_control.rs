@@ -52,7 +52,7 @@ pub(super) const FLOW_SCHEMA: Kind = Kind {
     },
     rules: Rules {
         default: |object| set_default(ensure_object(object, "spec"), "matchingPrecedence", 1_000),
-        validate: flow_control::schema,
+        validate: flow_control::flow_schema,
         ..RULES
     },
     ..BASE_ROW
@@ -93,7 +93,7 @@ pub(super) const PRIORITY_LEVEL: Kind = Kind {
     },
     rules: Rules {
         default: default_level,
-        validate: flow_control::level,
+        validate: flow_control::priority_level,
         ..RULES
     },
     ..BASE_ROW

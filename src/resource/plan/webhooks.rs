@@ -348,7 +348,7 @@ impl Context<'_> {
                 "kind": "AdmissionReview",
                 "request": admission_request,
             }),
-            timeout_seconds: hook.seconds_max,
+            timeout_seconds: hook.timeout_seconds,
         });
         CallState::Pending
     }

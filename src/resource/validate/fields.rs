@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::Causes;
 
-/// The items of a list, with their paths.
+/// Returns the items of the list `object[field]`, each with its path for error messages, such as `spec.rules[0]`.
 pub(super) fn each<'a>(object: &'a Value, path: &str, field: &str) -> Vec<(String, &'a Value)> {
     let items = object[field].as_array().into_iter().flatten().enumerate();
     let path = field_path(path, field);
@@ -13,13 +13,13 @@ pub(super) fn each<'a>(object: &'a Value, path: &str, field: &str) -> Vec<(Strin
         .collect()
 }
 
-/// The path of a member; the object itself has the path "".
+/// Appends `field` to `path`. The path of the top-level object is "".
 fn field_path(path: &str, field: &str) -> String {
     let dot = if path.is_empty() { "" } else { "." };
     format!("{path}{dot}{field}")
 }
 
-/// Adds an error if the field is set to any other value than these.
+/// Adds an error if `object[field]` is set and its value is not in `allowed`.
 pub(super) fn one_of(
     object: &Value,
     path: &str,

@@ -11,7 +11,8 @@ use crate::resource::schema::json::is_non_empty_list;
 const NUMBER_MAX: i64 = i32::MAX as i64;
 /// The maximum number of queues of a priority level, as in Kubernetes.
 const QUEUES_MAX: i64 = 10_000_000;
-/// The bits of a flow's hash from which its queues are chosen, as in Kubernetes.
+/// Each flow of requests may use `handSize` queues, which are chosen by the flow's hash. That choice may need at most
+/// this many bits of the hash, as in Kubernetes.
 const HAND_BITS_MAX: f64 = 60.0;
 const VERBS: [&str; 10] = [
     "*",
@@ -27,7 +28,7 @@ const VERBS: [&str; 10] = [
 ];
 
 /// `flowcontrol.apiserver.k8s.io/v1 FlowSchema`.
-pub(crate) fn schema(object: &Value, causes: &mut Causes) {
+pub(crate) fn flow_schema(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
     check_range(spec, "spec", "matchingPrecedence", 1..=10_000, causes);
@@ -51,7 +52,7 @@ pub(crate) fn schema(object: &Value, causes: &mut Causes) {
             if rule["clusterScope"] != true && !is_non_empty_list(&rule["namespaces"]) {
                 causes.required(
                     format!("{path}.namespaces"),
-                    "name some, or \"*\", or set clusterScope",
+                    "list namespaces, or \"*\" for all, or set clusterScope",
                 );
             }
         }
@@ -64,18 +65,18 @@ pub(crate) fn schema(object: &Value, causes: &mut Causes) {
 }
 
 /// `flowcontrol.apiserver.k8s.io/v1 PriorityLevelConfiguration`.
-pub(crate) fn level(object: &Value, causes: &mut Causes) {
+pub(crate) fn priority_level(object: &Value, causes: &mut Causes) {
     kept::required(object, causes);
     let spec = &object["spec"];
     let types = [("Exempt", "exempt"), ("Limited", "limited")];
     check_union(spec, "spec", "type", &types, causes);
-    for (_, part) in types {
+    for (_, member) in types {
         for (field, max) in [
             ("nominalConcurrencyShares", NUMBER_MAX),
             ("lendablePercent", 100),
             ("borrowingLimitPercent", NUMBER_MAX),
         ] {
-            check_range(&spec[part], &format!("spec.{part}"), field, 0..=max, causes);
+            check_range(&spec[member], &format!("spec.{member}"), field, 0..=max, causes);
         }
     }
     let (response, path) = (
@@ -101,8 +102,10 @@ pub(crate) fn level(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// Validates a union. `field` must have one of the values in `members`, and the object must have only the member that
-/// belongs to that value ("" for none).
+/// Validates a union: an object in which `field` says which other field (the member) must be set.
+///
+/// `members` pairs each allowed value of `field` with its member. For example, `("Queue", "queuing")` means that
+/// `queuing` must be set if and only if `field` is `Queue`. The member is "" if the value needs no other field.
 fn check_union(
     object: &Value,
     path: &str,

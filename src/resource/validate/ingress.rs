@@ -1,4 +1,4 @@
-//! Validates Ingresses and IngressClasses, and warns about annotations of an Ingress that are ignored.
+//! Validates Ingresses and IngressClasses. Also warns about Ingress annotations that Kagero ignores.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::{Causes, check_name};
 use crate::resource::request::names;
 use crate::resource::schema::json::non_empty_str;
 
-/// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX`]. They are implemented in
+/// The annotations of ingress-nginx that Kagero supports, without the prefix [`NGINX_PREFIX`]. They are implemented in
 /// `actors/ingress/annotations.rs`.
 pub const NGINX_SUPPORTED: [&str; 18] = [
     "allowlist-source-range",
@@ -29,14 +29,15 @@ pub const NGINX_SUPPORTED: [&str; 18] = [
     "whitelist-source-range",
 ];
 /// Unsupported annotations of ingress-nginx that restrict access, each with the value that turns the restriction off.
-/// An Ingress with any other value responds with 503 instead of being open to all clients.
+/// If an Ingress sets such an annotation to another value, the Ingress responds with 503. Otherwise it would be open to
+/// all clients.
 const NGINX_ACCESS_RESTRICTIONS: [(&str, &str); 3] = [
     ("auth-tls-secret", ""),
     ("auth-tls-verify-client", "off"),
     ("enable-global-auth", "false"),
 ];
-/// The prefix of ingress-nginx' annotations.
-pub const NGINX: &str = "nginx.ingress.kubernetes.io/";
+/// The prefix of the annotations of ingress-nginx.
+pub const NGINX_PREFIX: &str = "nginx.ingress.kubernetes.io/";
 /// Prefixes of other controllers' annotations. Kagero ignores these.
 const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
     "alb.ingress.kubernetes.io/",
@@ -51,10 +52,9 @@ const OTHER_CONTROLLER_PREFIXES: [&str; 8] = [
 /// The deprecated annotation that names a class.
 pub(crate) const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
-/// The maximum number of hosts in all items of `tls` together. Every node looks up all of them whenever an endpoint
-/// changes.
+/// The maximum total number of hosts in `spec.tls`. Every node looks up all these hosts whenever an endpoint changes.
 const TLS_HOSTS_MAX: usize = 2_048;
-/// Longest name of a controller, bytes.
+/// The maximum length of `spec.controller` in an IngressClass.
 const CONTROLLER_BYTES_MAX: usize = 250;
 /// Substrings and suffixes that a path must not have, unless its type is `ImplementationSpecific`.
 const INVALID_PATH_PARTS: [&str; 5] = ["//", "/./", "/../", "%2f", "%2F"];
@@ -100,7 +100,7 @@ pub fn ingress(object: &Value, causes: &mut Causes) {
     let tls_hosts: usize = items(&spec["tls"]).iter().map(host_count).sum();
     if tls_hosts > TLS_HOSTS_MAX {
         let detail = format!(
-            "may stand for at most {TLS_HOSTS_MAX} hosts; an item without `hosts` stands for those of all rules"
+            "may have at most {TLS_HOSTS_MAX} hosts in total; an item without `hosts` counts once for each rule"
         );
         causes.invalid("spec.tls", &json!(tls_hosts), &detail);
     }
@@ -145,7 +145,7 @@ fn host_rule(host: &str) -> names::Rule {
     }
 }
 
-/// `*.example.com`.
+/// Validates a host with a wildcard, such as `*.example.com`.
 fn wildcard_host(host: &str) -> names::NameError {
     let rest = host.strip_prefix("*.");
     let is_valid = rest.is_some_and(|rest| names::dns_subdomain(rest).is_none());
@@ -288,7 +288,7 @@ pub(crate) fn class(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of an IngressClass.
+/// Validates a change of an IngressClass.
 pub(crate) fn class_update(new: &Value, current: &Value, causes: &mut Causes) {
     let controller = &new["spec"]["controller"];
     if *controller != current["spec"]["controller"] {
@@ -302,7 +302,8 @@ pub fn restricts_access(name: &str, value: &str) -> bool {
     restrictions.any(|(key, off)| *key == name && *off != value.trim())
 }
 
-/// Warns of each annotation that another Ingress controller would act on and Kagero does not.
+/// Returns a warning for each new or changed annotation that Kagero does not support but another Ingress controller
+/// does.
 pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
     let annotations = &object["metadata"]["annotations"];
     let is_new = |key: &str| {
@@ -313,10 +314,10 @@ pub(crate) fn warnings(object: &Value, before: Option<&Value>) -> Vec<String> {
         if !is_new(key) {
             return None;
         }
-        let consequence = match key.strip_prefix(NGINX) {
+        let consequence = match key.strip_prefix(NGINX_PREFIX) {
             Some(name) if NGINX_SUPPORTED.contains(&name) => return None,
             Some(name) if restricts_access(name, value.as_str().unwrap_or_default()) => {
-                "not served by Kagero yet; it keeps people out, so this Ingress answers 503 to everybody"
+                "not served by Kagero yet; it restricts access, so this Ingress answers 503 to everybody"
             }
             Some(_) => "not served by Kagero yet; ignored",
             None if OTHER_CONTROLLER_PREFIXES
@@ -343,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_of_an_ingress_names_its_field() {
+    fn ingress_errors_name_the_invalid_field() {
         let service = json!({"service": {"name": "web", "port": {"number": 80}}});
         let with_path = |path: Value| json!({"spec": {"rules": [{"http": {"paths": [path]}}]}});
         let path = |path: &str, kind: &str| {
@@ -351,35 +352,35 @@ mod tests {
         };
         let with_backend = |backend: Value| json!({"spec": {"defaultBackend": backend}});
         let host = |host: &str| json!({"spec": {"rules": [{"host": host}]}});
-        let at = "spec.rules[0].http.paths[0]";
-        let field = |name: &str| vec![format!("{at}.{name}")];
-        let only = |name: &str| vec![name.to_owned()];
+        let item_path = "spec.rules[0].http.paths[0]";
+        let field = |name: &str| vec![format!("{item_path}.{name}")];
+        let error_at = |name: &str| vec![name.to_owned()];
         let table = [
-            (json!({"spec": {}}), only("spec")),
+            (json!({"spec": {}}), error_at("spec")),
             (with_backend(service.clone()), vec![]),
-            (with_backend(json!({})), only("spec.defaultBackend")),
+            (with_backend(json!({})), error_at("spec.defaultBackend")),
             (
                 with_backend(json!({"service": {"name": "web"}})),
-                only("spec.defaultBackend"),
+                error_at("spec.defaultBackend"),
             ),
             (
                 with_backend(
                     json!({"service": {"name": "web", "port": {"name": "a", "number": 1}}}),
                 ),
-                only("spec.defaultBackend"),
+                error_at("spec.defaultBackend"),
             ),
             (
                 with_backend(json!({"service": {"port": {"name": "http"}}})),
-                only("spec.defaultBackend.service.name"),
+                error_at("spec.defaultBackend.service.name"),
             ),
             (
                 with_backend(json!({"service": {"name": "web", "port": {"number": 65_536}}})),
-                only("spec.defaultBackend.service.port.number"),
+                error_at("spec.defaultBackend.service.port.number"),
             ),
             (host("a.example.com"), vec![]),
             (host("*.example.com"), vec![]),
-            (host("a.*.com"), only("spec.rules[0].host")),
-            (host("10.0.0.1"), only("spec.rules[0].host")),
+            (host("a.*.com"), error_at("spec.rules[0].host")),
+            (host("10.0.0.1"), error_at("spec.rules[0].host")),
             (path("/a", "Prefix"), vec![]),
             (path("", "ImplementationSpecific"), vec![]),
             (path("/a(/|$)(.*)", "ImplementationSpecific"), vec![]),
@@ -391,7 +392,7 @@ mod tests {
             (path("/a", ""), field("pathType")),
             (
                 json!({"spec": {"rules": [{"http": {}}]}}),
-                only("spec.rules[0].http.paths"),
+                error_at("spec.rules[0].http.paths"),
             ),
             (
                 json!({"spec": {"defaultBackend": service, "tls": [{"hosts": ["A"], "secretName": "B"}]}}),
@@ -407,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_of_a_class_names_its_field() {
+    fn ingress_class_errors_name_the_invalid_field() {
         let parameters =
             |parameters: Value| json!({"spec": {"controller": "a.b/c", "parameters": parameters}});
         let table = [
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_names_each_annotation_that_is_new_and_not_served() {
+    fn each_new_unsupported_annotation_gets_a_warning() {
         let annotated = |keys: &[&str]| {
             let annotations: serde_json::Map<String, Value> = keys
                 .iter()
@@ -461,7 +462,7 @@ mod tests {
         ]);
         let messages = warnings(&object, None);
         let expected = [
-            "auth-tls-secret]: not served by Kagero yet; it keeps people out",
+            "auth-tls-secret]: not served by Kagero yet; it restricts access",
             "server-snippet]: not served",
             "router.tls]: not served",
         ];

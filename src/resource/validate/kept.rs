@@ -1,5 +1,5 @@
-//! Rules for kinds that Kagero mostly just stores. Fields that the schema requires must be present, and fields that are
-//! immutable in Kubernetes are immutable here. Programs that act on the objects may check more.
+//! Rules for kinds that Kagero stores but rarely acts on. Fields that the schema requires must be present. Fields that
+//! are immutable in Kubernetes are also immutable in Kagero. Other programs that use the objects may check more.
 
 use serde_json::Value;
 
@@ -10,8 +10,8 @@ use crate::resource::schema::{self, Leaf, Presence, Shape, Type};
 
 /// Adds an error for each required field that is absent or empty. The status is not checked.
 pub(crate) fn required(object: &Value, causes: &mut Causes) {
-    let text = |field: &str| object[field].as_str().unwrap_or_default();
-    if let Some(ty) = schema::root(text("apiVersion"), text("kind")) {
+    let string_field = |field: &str| object[field].as_str().unwrap_or_default();
+    if let Some(ty) = schema::root(string_field("apiVersion"), string_field("kind")) {
         check_fields(object, ty, "", causes);
     }
 }
@@ -45,7 +45,7 @@ fn check_fields(object: &Value, ty: &Type, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Whether a required value is missing. Numbers and booleans never are: without a value they are zero.
+/// Whether a required value is missing. Numbers and booleans are never missing, because they default to 0 and false.
 fn is_missing(value: &Value, shape: Shape) -> bool {
     match shape {
         Shape::One(Leaf::Bool | Leaf::Int32 | Leaf::Int64 | Leaf::Number) => false,
@@ -55,7 +55,7 @@ fn is_missing(value: &Value, shape: Shape) -> bool {
     }
 }
 
-/// Adds an error for each of these fields that has changed. A field may be inside another: `spec.driver`.
+/// Adds an error for each of `fields` that has changed. Nested fields are written with dots, such as `spec.driver`.
 pub(crate) fn immutable(new: &Value, current: &Value, fields: &[&str], causes: &mut Causes) {
     for field in fields {
         let value_in = |object| {
@@ -83,7 +83,8 @@ pub(crate) fn claim_template(object: &Value, causes: &mut Causes) {
     check_requests(&object["spec"]["spec"], "spec.spec", causes);
 }
 
-/// Each request is for one class, or for the first of several that is available.
+/// Checks that each device request has either `exactly` (one device class) or `firstAvailable` (a list of
+/// alternatives).
 fn check_requests(spec: &Value, path: &str, causes: &mut Causes) {
     for (path, request) in each(&spec["devices"], &format!("{path}.devices"), "requests") {
         match (

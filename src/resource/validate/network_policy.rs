@@ -16,12 +16,12 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 pub(crate) fn network_policy(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_selector(&spec["podSelector"], "spec.podSelector", causes);
-    for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
+    for (direction, peers_field) in [("ingress", "from"), ("egress", "to")] {
         for (path, rule) in each(spec, "spec", direction) {
             for (path, port) in each(rule, &path, "ports") {
                 check_port(port, &path, causes);
             }
-            for (path, peer) in each(rule, &path, peers) {
+            for (path, peer) in each(rule, &path, peers_field) {
                 check_peer(peer, &path, causes);
             }
         }
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_names_its_field() {
+    fn errors_name_the_invalid_field() {
         let ports = |port: Value| json!({"podSelector": {}, "ingress": [{"ports": [port]}]});
         let peers = |peer: Value| json!({"podSelector": {}, "egress": [{"to": [peer]}]});
         let block = |cidr: &str, except: &str| {

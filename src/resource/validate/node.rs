@@ -13,7 +13,7 @@ use crate::resource::schema::quantity::Quantity;
 /// Effects that a taint may have.
 pub(super) const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// `v1 Node`: its taints and its resources.
+/// Validates the taints and the resources of a `v1 Node`.
 pub(crate) fn node(object: &Value, causes: &mut Causes) {
     check_taints(&object["spec"]["taints"], causes);
     for field in ["capacity", "allocatable"] {
@@ -36,22 +36,23 @@ fn check_taints(taints: &Value, causes: &mut Causes) {
     for (index, taint) in taints.iter().enumerate() {
         let path = format!("spec.taints[{index}]");
         let key = taint["key"].as_str().unwrap_or_default();
-        if let Some(complaint) = names::qualified(key) {
-            causes.invalid(format!("{path}.key"), &json!(key), &complaint);
+        if let Some(error) = names::qualified(key) {
+            causes.invalid(format!("{path}.key"), &json!(key), &error);
         }
         let value = taint["value"].as_str().unwrap_or_default();
-        if let Some(complaint) = names::label_value(value) {
-            causes.invalid(format!("{path}.value"), &json!(value), &complaint);
+        if let Some(error) = names::label_value(value) {
+            causes.invalid(format!("{path}.value"), &json!(value), &error);
         }
         if !EFFECTS.iter().any(|effect| taint["effect"] == *effect) {
             causes.not_supported(format!("{path}.effect"), &taint["effect"], &EFFECTS);
         }
-        // A set is used because the list may be as long as a request allows.
+        // A set keeps this check fast. The list of taints may fill a whole request.
         if !seen.insert((key, taint["effect"].as_str().unwrap_or_default())) {
             causes.duplicate(path, taint);
         }
     }
-    // The control plane's own taints are always accepted: without them, the pods of a dead node are not replaced.
+    // The taints that the control plane sets do not count against the limit. If these taints were rejected, the pods of
+    // a dead node would not be replaced.
     let is_managed = |taint: &&Value| MANAGED.iter().any(|key| taint["key"] == *key);
     let user_taints = taints.len() - taints.iter().filter(is_managed).count();
     if user_taints > TOLERATIONS_MAX {

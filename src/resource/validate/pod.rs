@@ -1,6 +1,6 @@
 //! Validates a pod's spec, in a Pod or in a template. Containers are in `container.rs`, affinity is in `affinity.rs`.
 //!
-//! Of security contexts only the ids are checked (`volume.rs`).
+//! In security contexts, only the user and group IDs (`volume.rs`) and the names of sysctls are checked.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const DEADLINE_SECONDS_MAX: i64 = i32::MAX as i64;
 /// The longest name of a kernel setting, as in Kubernetes.
 const SYSCTL_BYTES_MAX: usize = 253;
 
-/// The `PodSpec` at `path`.
+/// Validates the `PodSpec` at `path`.
 pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     pod_counts::check(spec, path, causes);
     pod_dns::check(spec, path, causes);
@@ -66,7 +66,7 @@ pub(crate) fn spec(spec: &Value, path: &str, causes: &mut Causes) {
     check_tolerations(spec, path, causes);
     affinity::check(spec, path, causes);
     if spec["hostPID"] == true && spec["shareProcessNamespace"] == true {
-        // Kubernetes names the field as if it were in the security context.
+        // The field is not in `securityContext`, but Kubernetes reports this path.
         let path = format!("{path}.securityContext.shareProcessNamespace");
         let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
         causes.invalid(path, &json!(true), detail);
@@ -90,13 +90,13 @@ fn check_sysctls(security: &Value, path: &str, causes: &mut Causes) {
         let name = sysctl["name"].as_str().unwrap_or_default();
         let path = format!("{path}.name");
         let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
-        let has_bad_edge = |part: &str| part.starts_with(['-', '_']) || part.ends_with(['-', '_']);
+        let has_bad_end = |part: &str| part.starts_with(['-', '_']) || part.ends_with(['-', '_']);
         let mut parts = name.split(['.', '/']);
         if name.is_empty() {
             causes.required(path, "");
         } else if name.len() > SYSCTL_BYTES_MAX
             || parts
-                .any(|part| part.is_empty() || has_bad_edge(part) || !part.chars().all(is_allowed))
+                .any(|part| part.is_empty() || has_bad_end(part) || !part.chars().all(is_allowed))
         {
             let detail = format!(
                 "must have at most {SYSCTL_BYTES_MAX} characters: lower-case words with '.' or '/' between them"
@@ -118,7 +118,7 @@ const NAME_FIELDS: [(&str, names::Rule); 6] = [
     ("runtimeClassName", names::dns_subdomain),
 ];
 
-/// Requires a name that is a DNS label and differs from those in `seen`.
+/// Checks that the item's name is a DNS label and is not in `seen` yet. Adds the name to `seen`.
 fn check_unique_name(item: &Value, path: &str, seen: &mut BTreeSet<String>, causes: &mut Causes) {
     let name = item["name"].as_str().unwrap_or_default();
     let path = format!("{path}.name");
@@ -185,7 +185,7 @@ const SIDECAR_ONLY_FIELDS: [&str; 4] = [
     "startupProbe",
 ];
 
-/// The fields that a container cannot have if it is added to a running pod.
+/// The fields that an ephemeral container (a container that is added to a running pod) must not have.
 const NON_EPHEMERAL_FIELDS: [&str; 9] = [
     "lifecycle",
     "livenessProbe",
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_with_its_own_users_shares_no_namespace_with_the_host() {
+    fn a_pod_with_a_user_namespace_may_not_use_host_namespaces() {
         assert_eq!(errors_with("hostUsers", json!(false)), "");
         for field in ["hostNetwork", "hostPID", "hostIPC"] {
             let mut pod_spec = json!({"containers": [{"name": "c", "image": "i"}], "hostUsers": false, field: true});

@@ -1,4 +1,5 @@
-//! Validates the `podCertificate` sources of a pod's projected volumes, as Kubernetes' `validateProjectionSources`.
+//! Validates the `podCertificate` sources of a pod's projected volumes. The rules follow `validateProjectionSources` in
+//! Kubernetes.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +16,17 @@ const KEY_TYPES: [&str; 3] = ["ECDSAP256", "ECDSAP384", "ED25519"];
 const UNSUPPORTED_KEY_TYPES: [&str; 3] = ["ECDSAP521", "RSA3072", "RSA4096"];
 /// The fields that name files.
 const PATH_FIELDS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
-/// The maximum number of sources in one pod. Each needs a key on the node and an object in the cluster.
+/// The maximum number of `podCertificate` sources in one pod. Each source needs a private key on the node and an object
+/// in the cluster.
 const SOURCES_MAX: usize = 32;
 /// An hour, as in Kubernetes.
 const EXPIRATION_SECONDS_MIN: i64 = 3_600;
 /// 91 days, as in Kubernetes.
 const EXPIRATION_SECONDS_MAX: i64 = 7_862_400;
-/// A day, for signers of the domain `kubernetes.io`.
-const KUBERNETES_SECONDS_MAX: i64 = 86_400;
+/// The maximum is one day if the signer's name is in the domain `kubernetes.io`.
+const KUBERNETES_SIGNER_SECONDS_MAX: i64 = 86_400;
 
-/// The `PodSpec` at `path`.
+/// Validates the `podCertificate` sources in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let mut count = 0;
     for (path, volume) in each(spec, path, "volumes") {
@@ -66,7 +68,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     at_most(SOURCES_MAX, count, &path, causes);
 }
 
-/// The files that a source of any type names.
+/// The paths of all files that one source of a projected volume writes. The source may have any type.
 fn file_paths(projection: &Value) -> impl Iterator<Item = &str> {
     let sources = projection.as_object().into_iter().flatten();
     sources.flat_map(|(_, source)| {
@@ -90,7 +92,7 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     match non_empty_str(&source["keyType"]) {
         Some(kind) if UNSUPPORTED_KEY_TYPES.contains(&kind) => {
             let detail = format!(
-                "Kagero cannot make such keys; use one of {}",
+                "Kagero cannot generate keys of this type; use one of {}",
                 KEY_TYPES.join(", ")
             );
             causes.invalid(format!("{path}.keyType"), &source["keyType"], &detail);
@@ -101,7 +103,7 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     let signer = source["signerName"].as_str().unwrap_or_default();
     let domain = signer.split('/').next().unwrap_or_default();
     let seconds_max = if domain == "kubernetes.io" || domain.ends_with(".kubernetes.io") {
-        KUBERNETES_SECONDS_MAX
+        KUBERNETES_SIGNER_SECONDS_MAX
     } else {
         EXPIRATION_SECONDS_MAX
     };
@@ -130,7 +132,7 @@ fn check_source(source: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// `path_counts` says how many files of the volume have each path.
+/// Validates the file paths of a source. `path_counts` says how often each file path occurs in the whole volume.
 fn check_paths(
     source: &Value,
     path: &str,
@@ -171,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn each_fault_names_its_field() {
+    fn errors_name_the_invalid_field() {
         let errors_with = |field: &str, value: Value| {
             let mut source = json!({"signerName": "example.com/s", "keyType": "ED25519", "keyPath": "k",
                 "maxExpirationSeconds": 90_000});
@@ -211,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trust_bundle_name_with_the_internal_mark_is_rejected() {
+    fn a_trust_bundle_name_with_the_placeholder_prefix_is_rejected() {
         let errors = errors_of(
             &json!([{"clusterTrustBundle": {"name": format!("{PLACEHOLDER_PREFIX}{{}}")}}]),
         );

@@ -1,7 +1,7 @@
 //! Limits on the number of containers, volumes and ports in one pod.
 //!
-//! Kubernetes has no such limits. Here each node also runs the control plane, which one pod must not disturb. The size
-//! of a pod's texts on its node is limited in `agent/bounds.rs`.
+//! Kubernetes has no such limits. In Kagero, a node also runs the control plane, and one huge pod must not slow the
+//! control plane down. `agent/bounds.rs` limits the size of a pod's strings on the node.
 
 use std::collections::BTreeSet;
 
@@ -10,29 +10,33 @@ use serde_json::{Value, json};
 use super::fields::each;
 use super::{Causes, at_most as check_count};
 
-/// Maximum containers in each of a pod's two lists. Each needs at least one process, plus another one of the container
-/// engine.
+/// The maximum length of each of a pod's container lists. Each container needs at least one process of its own, and one
+/// process of the container engine.
 const CONTAINERS_MAX: usize = 256;
-/// Maximum volumes of a pod. Each mount searches through them, and each needs a hundred times more memory than its
-/// text.
+/// The maximum number of volumes of a pod. The list of volumes is searched for each mount. Also, a decoded volume needs
+/// a hundred times more memory than its JSON text.
 const VOLUMES_MAX: usize = 256;
-/// Maximum mounts of a container. The kernel keeps each, and the container engine makes them one by one.
+/// The maximum number of mounts of a container. Each mount uses kernel memory, and the container engine creates the
+/// mounts one by one.
 const MOUNTS_MAX: usize = 256;
-/// Maximum host ports of a pod. The container engine runs up to two processes for each.
+/// The maximum number of host ports of a pod. The container engine runs up to two processes for each host port.
 const HOST_PORTS_MAX: usize = 256;
 
-/// Maximum resource names (`nvidia.com/gpu`) that all containers of a pod request together. Each one that a node lacks
-/// is a separate reason in the scheduler's message, for every node.
+/// The maximum number of different resource names (such as `nvidia.com/gpu`) in all containers of a pod. For every
+/// node, the scheduler records a separate reason for each resource that the node lacks.
 const RESOURCES_MAX: usize = 64;
 
-/// Maximum tolerations of a pod, and taints of a node. Each toleration is compared with each taint, for every node.
+/// The maximum number of tolerations of a pod, and of taints of a node. The scheduler compares each toleration with
+/// each taint of every node.
 pub(super) const TOLERATIONS_MAX: usize = 64;
 
-/// Maximum values in a pod's affinity; each text, list and object counts. Each is compared with each node.
+/// The maximum number of JSON values in a pod's affinity (see [`count_values`]). The scheduler compares each value with
+/// each node.
 const AFFINITY_VALUES_MAX: usize = 1_000;
 
-/// Maximum values in a whole `PodSpec`. The pod's node and the leader keep it decoded, which takes up to a few hundred
-/// bytes per value. The largest published ones have some hundreds.
+/// The maximum number of JSON values in a whole `PodSpec`. The pod's node and the leader keep the decoded spec in
+/// memory, which takes up to a few hundred bytes per value. The largest specs in published manifests have a few hundred
+/// values.
 const SPEC_VALUES_MAX: usize = 10_000;
 
 /// Adds an error for each list in the `PodSpec` at `path` that is too long.
@@ -49,7 +53,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             let mounts = &container["volumeMounts"];
             check_length(MOUNTS_MAX, mounts, &format!("{path}.volumeMounts"), causes);
             for (field, amounts) in container["resources"].as_object().into_iter().flatten() {
-                let count_before = resources.len();
+                let previous_count = resources.len();
                 resources.extend(
                     amounts
                         .as_object()
@@ -57,7 +61,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
                         .flatten()
                         .map(|(name, _)| name),
                 );
-                if count_before <= RESOURCES_MAX && resources.len() > RESOURCES_MAX {
+                if previous_count <= RESOURCES_MAX && resources.len() > RESOURCES_MAX {
                     let detail = format!(
                         "the containers of a pod may name at most {RESOURCES_MAX} resources"
                     );
@@ -69,7 +73,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
                 ports += usize::from(port["hostPort"].as_i64().is_some_and(|port| port != 0));
                 if ports == HOST_PORTS_MAX + 1 {
                     let detail =
-                        format!("a pod may take at most {HOST_PORTS_MAX} ports of its host");
+                        format!("a pod may use at most {HOST_PORTS_MAX} host ports");
                     causes.invalid(format!("{path}.hostPort"), &port["hostPort"], &detail);
                 }
             }
@@ -98,7 +102,7 @@ fn check_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes)
     check_count(items_max, list.as_array().map_or(0, Vec::len), path, causes);
 }
 
-/// The number of texts, numbers, lists and objects in a value, including itself.
+/// The number of strings, numbers, lists and objects in `value`. `value` itself counts too.
 fn count_values(value: &Value) -> usize {
     let nested: usize = match value {
         Value::Array(items) => items.iter().map(count_values).sum(),

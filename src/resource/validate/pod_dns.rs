@@ -1,4 +1,4 @@
-//! Validates a pod's `dnsConfig` and `hostAliases`, with Kubernetes' rules and texts.
+//! Validates a pod's `dnsConfig` and `hostAliases`, with the same rules and error messages as Kubernetes.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::fields::each;
 use super::{Causes, address, check_name};
 use crate::resource::request::names;
 
-/// The maximum number of name servers. The C library ignores further ones.
+/// The maximum number of name servers. The C library uses only the first three.
 const SERVERS_MAX: usize = 3;
 const SEARCHES_MAX: usize = 32;
 const SEARCH_BYTES_MAX: usize = 2048;

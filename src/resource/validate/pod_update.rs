@@ -11,8 +11,9 @@ const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
-/// Checks the addresses that a client changes in a pod's status. They become endpoints, so the same rules apply. Those
-/// that the pod's node has written may stay: a pod of `--runtime process` can be at loopback.
+/// Checks the IP addresses that a client changes in a pod's status. These addresses become endpoints, so the rules for
+/// endpoints apply. Unchanged addresses are not checked, because a node with `--runtime process` may have given the pod
+/// a loopback address.
 pub(crate) fn check_addresses(new: &Value, current: &Value, causes: &mut Causes) {
     let (status, old) = (&new["status"], &current["status"]);
     if status["podIP"] != old["podIP"] && non_empty_str(&status["podIP"]).is_some() {
@@ -26,7 +27,7 @@ pub(crate) fn check_addresses(new: &Value, current: &Value, causes: &mut Causes)
     }
 }
 
-/// Checks a change of a Pod (new, current).
+/// Validates a change of a Pod from `current` to `new`.
 pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {
     let (spec, old) = (&new["spec"], &current["spec"]);
     for list in ["containers", "initContainers"] {
@@ -44,7 +45,7 @@ pub(crate) fn check(new: &Value, current: &Value, causes: &mut Causes) {
     }
 }
 
-/// The old spec, with the changeable fields from the new one. It equals the new spec if nothing else changed.
+/// Copies the mutable fields of `spec` into a clone of `old`. The result equals `spec` if no other field has changed.
 fn with_mutable_fields(spec: &Value, old: &Value) -> Value {
     let mut allowed = old.clone();
     for field in ["activeDeadlineSeconds", "tolerations"] {
@@ -59,9 +60,9 @@ fn with_mutable_fields(spec: &Value, old: &Value) -> Value {
     if is_non_empty_list(&old["schedulingGates"]) {
         allow_scheduling_changes(&mut allowed, spec, old);
     }
-    let grace = "terminationGracePeriodSeconds";
-    if old[grace].as_i64().is_some_and(|seconds| seconds < 0) && spec[grace] == 1 {
-        allowed[grace] = spec[grace].clone();
+    let grace_field = "terminationGracePeriodSeconds";
+    if old[grace_field].as_i64().is_some_and(|seconds| seconds < 0) && spec[grace_field] == 1 {
+        allowed[grace_field] = spec[grace_field].clone();
     }
     for list in ["containers", "initContainers"] {
         let new_containers = spec[list].as_array().into_iter().flatten();
@@ -72,7 +73,8 @@ fn with_mutable_fields(spec: &Value, old: &Value) -> Value {
     allowed
 }
 
-/// While a pod has scheduling gates, a client may remove gates, and may narrow down where the pod runs.
+/// Copies into `allowed` the changes that are allowed while a pod has scheduling gates. A client may remove gates, and
+/// may further restrict the nodes on which the pod can run.
 fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
     let copy_field =
         |allowed: &mut Value, field: &str| match (spec.get(field), allowed.as_object_mut()) {
@@ -85,8 +87,8 @@ fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
     if old_selector.all(|(key, value)| spec["nodeSelector"][key] == *value) {
         copy_field(allowed, "nodeSelector");
     }
-    let required = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
-    if old.pointer(required).is_none_or(Value::is_null) {
+    let required_affinity_path = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
+    if old.pointer(required_affinity_path).is_none_or(Value::is_null) {
         let pod_affinities = |spec: &Value| {
             ["podAffinity", "podAntiAffinity"].map(|kind| spec["affinity"][kind].clone())
         };
@@ -137,7 +139,7 @@ fn check_tolerations(spec: &Value, old: &Value, causes: &mut Causes) {
         let tolerations = spec["tolerations"].as_array().into_iter().flatten();
         tolerations.map(identity).collect()
     };
-    // Sets are used because both lists may be as long as a request allows.
+    // Sets keep this check fast. Each list of tolerations may fill a whole request.
     if !identities(old).is_subset(&identities(spec)) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         causes.forbidden("spec.tolerations", detail);

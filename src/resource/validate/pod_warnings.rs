@@ -1,7 +1,7 @@
 //! Warnings for a pod's containers: settings that are valid but seldom intended.
 //!
-//! Texts and rules are those of Kubernetes' `pkg/api/pod/warnings.go`. Its warnings about deprecated labels,
-//! annotations and volume plug-ins are not included.
+//! The messages and rules come from `pkg/api/pod/warnings.go` in Kubernetes. Kagero omits the warnings about deprecated
+//! labels, annotations and volume plug-ins.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::quantity::Quantity;
 
-/// Resources measured in bytes, which have no fractions: `300m` is less than one byte.
+/// Resources that are measured in bytes. A fraction is probably a mistake: `300m` means 0.3 bytes, not 300 megabytes.
 const COUNTED_IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
 /// Adds the warnings of the container at `path`.
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn warns_in_kubernetes_words() {
+    fn warnings_have_the_same_text_as_in_kubernetes() {
         let object = json!({
             "env": [{"name": "A", "value": "1"}, {"name": "B"}, {"name": "A", "value": "$(A)2"},
                     {"name": "A", "value": "$(A)"}, {"name": "B", "valueFrom": {}}],

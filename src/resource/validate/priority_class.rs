@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::Causes;
 use super::fields::one_of;
 
-/// The classes for what the cluster itself needs: name, priority, description. No other class may be as high.
+/// The built-in classes for system pods, as (name, priority, description). All other classes must have a lower
+/// priority.
 pub(crate) const SYSTEM_CLASSES: [(&str, i32, &str); 2] = [
     (
         "system-cluster-critical",
@@ -40,7 +41,7 @@ pub(crate) fn check(object: &Value, causes: &mut Causes) {
     one_of(object, "", "preemptionPolicy", &policies, causes);
 }
 
-/// Existing pods have copied these fields, so they must not change.
+/// Checks that `value` and `preemptionPolicy` do not change, because existing pods hold copies of these fields.
 pub(crate) fn check_update(new: &Value, current: &Value, causes: &mut Causes) {
     let value = |object: &Value| json!(object["value"].as_i64().unwrap_or(0));
     let policy = |object: &Value| object["preemptionPolicy"].clone();

@@ -97,8 +97,8 @@ fn check_subject(subject: &Value, path: &str, causes: &mut Causes) {
     }
     match subject["kind"].as_str().unwrap_or_default() {
         "ServiceAccount" => {
-            if let Some(complaint) = name.and_then(names::dns_subdomain) {
-                causes.invalid(format!("{path}.name"), &subject["name"], &complaint);
+            if let Some(error) = name.and_then(names::dns_subdomain) {
+                causes.invalid(format!("{path}.name"), &subject["name"], &error);
             }
             if non_empty_str(&subject["apiGroup"]).is_some() {
                 causes.not_supported(format!("{path}.apiGroup"), &subject["apiGroup"], &[""]);
@@ -116,7 +116,7 @@ fn check_subject(subject: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// A change of a binding.
+/// Validates a change of a RoleBinding or a ClusterRoleBinding.
 pub(crate) fn binding_update(new: &Value, current: &Value, causes: &mut Causes) {
     if new["roleRef"] != current["roleRef"] {
         causes.invalid("roleRef", &new["roleRef"], "cannot change roleRef");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_names_its_field() {
+    fn errors_name_the_invalid_field() {
         let url = json!({"verbs": ["get"], "nonResourceURLs": ["/metrics"]});
         let pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
         let both = json!({"verbs": ["get"], "resources": ["pods"], "nonResourceURLs": ["/"]});

@@ -1,6 +1,6 @@
-//! Validates Services, with the rules and texts of Kubernetes.
+//! Validates Services, with the same rules and error messages as Kubernetes.
 //!
-//! Whether an address or a port is free is not checked here but where it is allocated: `plan/allocation.rs`.
+//! This file does not check whether an address or a port is free. `plan/allocation.rs` checks that during allocation.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +19,8 @@ const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 /// The maximum timeout of session affinity, in seconds.
 const AFFINITY_SECONDS_MAX: i64 = 86_400;
 
-/// The maximum number of ports, counted once per external address. Every node has a rule for each of them.
+/// The limit for a Service's number of ports multiplied by its number of addresses. Every node has a rule for each
+/// pair of address and port.
 const ADDRESS_PORTS_MAX: usize = 1_024;
 
 /// `v1 Service`.
@@ -57,7 +58,7 @@ pub(crate) fn service(object: &Value, causes: &mut Causes) {
     let port_count = addresses * count(&spec["ports"]);
     if port_count > ADDRESS_PORTS_MAX {
         let detail =
-            format!("may have at most {ADDRESS_PORTS_MAX} ports, counted at each of its addresses");
+            format!("may have at most {ADDRESS_PORTS_MAX} ports; a port counts once per address");
         causes.invalid("spec.ports", &json!(port_count), &detail);
     }
 }
@@ -73,11 +74,11 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
         check_unchanged(spec, before, "clusterIPs", causes);
         check_unchanged(spec, before, "ipFamilies", causes);
     }
-    let both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(before);
-    if both(has_health_check) && spec["healthCheckNodePort"] != before["healthCheckNodePort"] {
+    let holds_for_both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(before);
+    if holds_for_both(has_health_check) && spec["healthCheckNodePort"] != before["healthCheckNodePort"] {
         causes.forbidden("spec.healthCheckNodePort", "field is immutable");
     }
-    if both(|spec| spec["type"] == "LoadBalancer")
+    if holds_for_both(|spec| spec["type"] == "LoadBalancer")
         && spec["loadBalancerClass"] != before["loadBalancerClass"]
     {
         let detail = "may not change once set";
@@ -85,7 +86,8 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
     }
 }
 
-/// The first value of the list cannot change. A second one may be added, or removed if the IP family policy allows it.
+/// Checks that the values in the list `spec[field]` do not change. A client may add a second value, and may remove the
+/// second value if `ipFamilyPolicy` is `SingleStack`.
 fn check_unchanged(spec: &Value, before: &Value, field: &str, causes: &mut Causes) {
     let list = |spec: &Value| spec[field].as_array().cloned().unwrap_or_default();
     let (new_values, old_values) = (list(spec), list(before));
@@ -124,7 +126,7 @@ fn check_external_name(spec: &Value, causes: &mut Causes) {
     }
 }
 
-/// The Service's own addresses and their families.
+/// Validates the Service's cluster IPs and their IP families.
 fn check_cluster_ips(spec: &Value, causes: &mut Causes) {
     const POLICIES: [&str; 3] = ["PreferDualStack", "RequireDualStack", "SingleStack"];
     one_of(spec, "spec", "ipFamilyPolicy", &POLICIES, causes);
@@ -182,7 +184,7 @@ fn check_ports(spec: &Value, causes: &mut Causes) {
         causes.required("spec.ports", "");
     }
     let is_single_port = ports.len() == 1;
-    let (mut names_seen, mut seen, mut node_ports_seen) =
+    let (mut names_seen, mut ports_seen, mut node_ports_seen) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (path, port) in &ports {
         match non_empty_str(&port["name"]) {
@@ -206,7 +208,7 @@ fn check_ports(spec: &Value, causes: &mut Causes) {
             check_name(causes, path, protocol, names::qualified);
         }
         let key = |number: &Value| (port["protocol"].to_string(), number.as_i64());
-        if !seen.insert(key(&port["port"])) {
+        if !ports_seen.insert(key(&port["port"])) {
             causes.duplicate(
                 path,
                 &json!({"port": port["port"], "protocol": port["protocol"]}),
@@ -259,7 +261,8 @@ fn check_traffic_policies(spec: &Value, causes: &mut Causes) {
     one_of(spec, "spec", "trafficDistribution", &distributions, causes);
 }
 
-/// Validates the fields that only a Service of type LoadBalancer may have, and its addresses in the status.
+/// Validates the fields that only a Service of type LoadBalancer may have. Also validates the addresses in
+/// `status.loadBalancer`.
 fn check_load_balancer(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     if spec["type"] != "LoadBalancer" {
@@ -310,7 +313,7 @@ mod tests {
         object
     }
 
-    /// The errors of a Service with one port, and with these fields.
+    /// The validation errors of a Service that has one port, after `fields` is merged into its spec.
     fn errors(fields: Value) -> String {
         let mut spec = json!({"ports": [{"port": 80}]});
         json_patch::merge(&mut spec, &fields);
@@ -428,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_for_the_types_that_have_them() {
+    fn policy_fields_must_be_valid_for_the_service_type() {
         assert_errors(&[
             (
                 json!({"sessionAffinity": "Cookie"}),

@@ -1,4 +1,4 @@
-//! Validates ServiceCIDRs and IPAddresses, with the rules and texts of Kubernetes.
+//! Validates ServiceCIDRs and IPAddresses, with the same rules and error messages as Kubernetes.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{Causes, address};
 use crate::resource::schema::json::non_empty_str;
 
-/// `networking.k8s.io/v1 ServiceCIDR`: one range, or one of each family.
+/// Validates a `networking.k8s.io/v1 ServiceCIDR`. It must have one range, or one IPv4 range and one IPv6 range.
 pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
     let ranges = &object["spec"]["cidrs"];
     let list = ranges.as_array().map_or(&[][..], Vec::as_slice);
@@ -30,7 +30,7 @@ pub(crate) fn service_cidr(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of a ServiceCIDR. A second range may be added.
+/// Validates a change of a ServiceCIDR. A client may only add a second range.
 pub(crate) fn service_cidr_update(new: &Value, current: &Value, causes: &mut Causes) {
     let (new_cidrs, old_cidrs) = (&new["spec"]["cidrs"], &current["spec"]["cidrs"]);
     let old_cidrs = old_cidrs.as_array().map_or(&[][..], Vec::as_slice);
@@ -56,7 +56,7 @@ pub(crate) fn ip_address(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// A change of an IPAddress.
+/// Validates a change of an IPAddress.
 pub(crate) fn ip_address_update(new: &Value, current: &Value, causes: &mut Causes) {
     let parent = &new["spec"]["parentRef"];
     if *parent != current["spec"]["parentRef"] {
@@ -72,7 +72,7 @@ mod tests {
     use crate::resource::validate::Check;
 
     #[test]
-    fn each_rule_names_its_field() {
+    fn errors_name_the_invalid_field() {
         let ranges = |ranges: Value| json!({"spec": {"cidrs": ranges}});
         let table: [(Check, Value, &[&str]); 7] = [
             (service_cidr, ranges(json!(["10.43.0.0/16"])), &[]),

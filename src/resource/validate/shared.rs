@@ -1,4 +1,5 @@
-//! Validates pod-level resources (`spec.resources`). The pod's containers may not request more than these.
+//! Validates pod-level resources (`spec.resources`), which all containers of a pod share. The containers may not
+//! request more than the pod does.
 
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ use crate::resource::cache::pods::{Part, is_pod_level};
 use crate::resource::defaults::shared::container_totals;
 use crate::resource::schema::quantity::Quantity;
 
-/// The `PodSpec` at `path`.
+/// Validates the pod-level resources in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     let resources = &spec["resources"];
     if resources.is_null() {
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_stay_within_what_the_pod_asks_for() {
+    fn container_resources_may_not_exceed_pod_level_resources() {
         let container_resources = json!({"requests": {"cpu": "1"}, "limits": {"cpu": "2"}});
         let table = [
             (

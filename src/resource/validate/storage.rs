@@ -17,7 +17,7 @@ const ACCESS_MODES: [&str; 4] = [
     "ReadWriteOncePod",
 ];
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
-/// The values of [`FOLLOW`].
+/// The allowed values of [`FOLLOW`], the setting that lets a volume move to another machine together with its pods.
 const FOLLOW_VALUES: [&str; 2] = ["false", "true"];
 const SHRINK_ERROR: &str = "field can not be less than status.capacity";
 /// The fields of a PersistentVolume's spec that are not a volume source.
@@ -131,7 +131,7 @@ pub(crate) fn claim(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// The `PersistentVolumeClaimSpec` at `path`: of a claim, or of a template for claims.
+/// Validates the `PersistentVolumeClaimSpec` at `path`. The spec belongs to a claim or to a claim template.
 pub(crate) fn claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
     check_access_modes(spec, path, causes);
     one_of(spec, path, "volumeMode", &VOLUME_MODES, causes);
@@ -143,24 +143,25 @@ pub(crate) fn claim_spec(spec: &Value, path: &str, causes: &mut Causes) {
     }
 }
 
-/// Validates a change of a PersistentVolumeClaim. Only its size may grow, and only when it is bound. Fields that
-/// Kubernetes' controllers fill in later may be set once.
+/// Validates a change of a PersistentVolumeClaim. The size of a bound claim may grow. `volumeName` and
+/// `storageClassName` may be set once, because controllers fill them in later. All other fields of the spec are
+/// immutable.
 pub(crate) fn claim_update(new: &Value, current: &Value, causes: &mut Causes) {
     let is_bound = current["status"]["phase"] == "Bound";
     let (new, current) = (&new["spec"], &current["spec"]);
-    let mut new_fixed = new.clone();
+    let mut new_immutable = new.clone();
     for field in ["volumeName", "storageClassName"] {
         if non_empty_str(&current[field]).is_none() && current[field] != "" {
-            remove(&mut new_fixed, field);
+            remove(&mut new_immutable, field);
         }
     }
-    let mut old_fixed = current.clone();
+    let mut old_immutable = current.clone();
     if is_bound {
-        for spec in [&mut new_fixed, &mut old_fixed] {
+        for spec in [&mut new_immutable, &mut old_immutable] {
             remove(spec, "resources");
         }
     }
-    if new_fixed != old_fixed {
+    if new_immutable != old_immutable {
         let detail = "spec is immutable after creation except resources.requests and volumeAttributesClassName for \
                       bound claims";
         return causes.forbidden("spec", detail);
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_claim_only_grows() {
+    fn a_bound_claim_may_grow_but_not_change_otherwise() {
         let mut bound = spec(&json!({"volumeName": "v", "storageClassName": "c"}));
         bound["status"] = json!({"phase": "Bound"});
         let size = |size: &str| json!({"volumeName": "v", "storageClassName": "c", "resources": {"requests": {"storage": size}}});
@@ -359,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parameters_of_a_folder_class_are_validated() {
+    fn the_parameters_of_a_local_path_class_are_validated() {
         let class = |parameters: Value| {
             let mut object = json!({"provisioner": LOCAL_PATH, "parameters": parameters, "allowVolumeExpansion": true});
             crate::resource::defaults::storage::class(&mut object);

@@ -7,7 +7,7 @@ use super::Causes;
 use super::container::check_path_length;
 use super::fields::{each, one_of};
 
-/// The maximum file mode. It catches the decimal number 600, where the author meant the octal 0600.
+/// The maximum file mode. The limit catches a common mistake: writing the decimal number 600 instead of the octal 0600.
 const MODE_MAX: i64 = 0o777;
 /// Highest user or group id, as in Kubernetes.
 const ID_MAX: i64 = i32::MAX as i64;
@@ -23,7 +23,7 @@ const HOST_PATH_TYPES: [&str; 8] = [
     "BlockDevice",
 ];
 
-/// The `PodSpec` at `path`.
+/// Validates the file modes, host paths and IDs in the `PodSpec` at `path`.
 pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
     check_ids(
         &spec["securityContext"],

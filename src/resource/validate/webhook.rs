@@ -1,4 +1,4 @@
-//! Validates admission webhook configurations, including the parts that policies and conversion webhooks share.
+//! Validates admission webhook configurations. Admission policies and conversion webhooks reuse some of these checks.
 
 use std::collections::BTreeSet;
 
@@ -79,17 +79,18 @@ fn check_name(name: &Value, path: &str, causes: &mut Causes) {
     let Some(text) = non_empty_str(name) else {
         return causes.required(path, "");
     };
-    if let Some(complaint) = names::dns_subdomain(text) {
-        causes.invalid(path, name, &complaint);
+    if let Some(error) = names::dns_subdomain(text) {
+        causes.invalid(path, name, &error);
     } else if text.split('.').count() < 3 {
         let detail = "should be a domain with at least three segments separated by dots";
         causes.invalid(path, name, detail);
     }
 }
 
-/// Validates the rules, in the field `rules`, and the selectors.
-pub(super) fn matching(matching: &Value, path: &str, rules: &str, causes: &mut Causes) {
-    for (path, rule) in each(matching, path, rules) {
+/// Validates the fields that decide which requests match: the rules in `matching[rules_field]`, `matchPolicy` and the
+/// selectors.
+pub(super) fn matching(matching: &Value, path: &str, rules_field: &str, causes: &mut Causes) {
+    for (path, rule) in each(matching, path, rules_field) {
         self::check_rule(rule, &path, causes);
     }
     one_of(
@@ -133,7 +134,7 @@ fn check_rule(rule: &Value, path: &str, causes: &mut Causes) {
     one_of(rule, path, "scope", &["*", "Cluster", "Namespaced"], causes);
 }
 
-/// Validates where a server is: at a URL, or behind a Service.
+/// Validates a `clientConfig`, which gives the address of a webhook's server as either a URL or a Service.
 pub(in crate::resource) fn client_config(config: &Value, path: &str, causes: &mut Causes) {
     let (url, service) = (&config["url"], &config["service"]);
     if url.is_null() == service.is_null() {

@@ -14,9 +14,9 @@ pub(crate) fn deployment(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     let selector = check_common_spec(spec, "deployment", causes);
     if selector.is_some_and(|selector| selector.has_requirement_on(HASH_LABEL)) {
-        // Kubernetes accepts this, and then creates endless ReplicaSets and pods.
+        // Kubernetes accepts such a selector, and then creates ReplicaSets and pods forever.
         let detail = format!(
-            "may not select by the label {HASH_LABEL}: each ReplicaSet of a Deployment gets its own value of it"
+            "may not select by the label {HASH_LABEL}: each ReplicaSet of a Deployment gets its own value for this label"
         );
         causes.invalid("spec.selector", &spec["selector"], &detail);
     }
@@ -41,7 +41,7 @@ pub fn replica_set(object: &Value, causes: &mut Causes) {
     check_common_spec(&object["spec"], "replicaset", causes);
 }
 
-/// `v1 ReplicationController`, whose selector is a map.
+/// Validates a `v1 ReplicationController`. Its selector is a plain map of labels.
 pub(crate) fn replication_controller(object: &Value, causes: &mut Causes) {
     let mut spec = object["spec"].clone();
     if spec["selector"]
@@ -131,7 +131,8 @@ pub(crate) fn stateful_set(object: &Value, causes: &mut Causes) {
     }
 }
 
-/// The spec with a volume for each claim template, because the pods' containers mount them.
+/// Returns a copy of `spec` whose pod template has a volume for each claim template. Containers may mount these
+/// volumes.
 fn with_claim_volumes(spec: &Value) -> Value {
     let mut spec = spec.clone();
     let claims = spec["volumeClaimTemplates"].as_array().cloned();
@@ -210,7 +211,7 @@ pub(crate) fn disruption_budget(object: &Value, causes: &mut Causes) {
     );
 }
 
-/// Checks a number or percentage, and returns it.
+/// Validates a field that holds a count or a percentage. Returns the number, such as 25 for `"25%"`.
 fn check_amount(object: &Value, path: &str, field: &str, causes: &mut Causes) -> Option<i64> {
     let value = &object[field];
     let amount = int_or_percent(value);
@@ -232,7 +233,7 @@ fn check_amount(object: &Value, path: &str, field: &str, causes: &mut Causes) ->
     amount
 }
 
-/// Checks that a workload's selector does not change, so that its pods still match.
+/// Checks that a workload's selector does not change. A new selector might not match the workload's existing pods.
 pub(crate) fn selector_is_immutable(new: &Value, current: &Value, causes: &mut Causes) {
     let selector = &new["spec"]["selector"];
     if *selector != current["spec"]["selector"] {
@@ -240,7 +241,8 @@ pub(crate) fn selector_is_immutable(new: &Value, current: &Value, causes: &mut C
     }
 }
 
-/// Returns the selector if it is valid.
+/// Validates the fields that all workloads have: the counts, the selector and the pod template. Returns the selector if
+/// the selector is valid.
 fn check_common_spec(spec: &Value, kind: &str, causes: &mut Causes) -> Option<Labels> {
     non_negative(spec, "spec", "replicas", causes);
     non_negative(spec, "spec", "minReadySeconds", causes);
@@ -291,7 +293,8 @@ pub(crate) fn pod_template_object(object: &Value, causes: &mut Causes) {
     );
 }
 
-/// The `PodTemplateSpec` at `path`, whose pods may have one of these restart policies.
+/// Validates the `PodTemplateSpec` at `path`. Its labels must match `matcher`, and its restart policy must be in
+/// `restart_policies`.
 pub(super) fn pod_template(
     template: &Value,
     path: &str,
@@ -301,13 +304,13 @@ pub(super) fn pod_template(
 ) {
     let pod_labels = &template["metadata"]["labels"];
     if matcher.is_some_and(|matcher| !matcher.matches_json(pod_labels)) {
-        let reported = if pod_labels.is_null() {
+        let reported_labels = if pod_labels.is_null() {
             json!({})
         } else {
             pod_labels.clone()
         };
         let detail = "`selector` does not match template `labels`";
-        causes.invalid(format!("{path}.metadata.labels"), &reported, detail);
+        causes.invalid(format!("{path}.metadata.labels"), &reported_labels, detail);
     }
     labels(pod_labels, &format!("{path}.metadata.labels"), causes);
     let pod_annotations = &template["metadata"]["annotations"];
@@ -373,7 +376,7 @@ fn check_rolling_update(rolling: &Value, causes: &mut Causes) {
     }
 }
 
-/// The number, either a count or a percentage.
+/// Parses a count or a percentage. Both `25` and `"25%"` give 25.
 fn int_or_percent(value: &Value) -> Option<i64> {
     match value {
         Value::String(text) => {
@@ -403,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn each_rule_names_its_field_and_reason() {
+    fn errors_name_the_invalid_field_and_the_reason() {
         let table = [
             ("/spec/replicas", json!(3), ""),
             (
@@ -471,9 +474,9 @@ mod tests {
         }
     }
 
-    /// Kubernetes accepts such a Deployment, which then creates endless ReplicaSets.
+    /// Kubernetes accepts such a Deployment, and then creates ReplicaSets forever.
     #[test]
-    fn a_deployment_does_not_select_by_what_its_controller_sets() {
+    fn a_deployment_may_not_select_by_the_template_hash_label() {
         let labels = json!({"app": "web", HASH_LABEL: "x"});
         for selector in [
             json!({ "matchLabels": labels }),
@@ -496,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn a_percentage_is_digits_and_a_sign() {
+    fn a_percentage_must_be_digits_followed_by_a_percent_sign() {
         for (value, number) in [
             (json!(2), Some(2)),
             (json!("25%"), Some(25)),

@@ -13,26 +13,27 @@ use crate::resource::validate::Causes;
 
 /// The maximum number of conditions of one webhook or policy, as in Kubernetes.
 const CONDITIONS_MAX: usize = 64;
-/// How many steps all conditions of one webhook may take for one request: about 50 ms.
+/// The maximum number of CEL evaluation steps for all conditions of one webhook in one request. They take about 50 ms.
 const STEPS_MAX: usize = 1_000_000;
-/// How many steps the conditions of all webhooks and all policies together may take for one request: about half a second.
-const ALL_STEPS_MAX: usize = 10_000_000;
+/// The maximum number of steps for all webhooks and policies together in one request. They take about half a second.
+const REQUEST_STEPS_MAX: usize = 10_000_000;
 /// The variables that all expressions of webhooks and policies may read.
 const VARIABLES: [&str; 3] = ["object", "oldObject", "request"];
-/// The variable that checks the sender's permissions. Message expressions cannot read it.
+/// The variable with which an expression checks the client's permissions. A `messageExpression` cannot read it.
 pub(crate) const AUTHORIZER: &str = "authorizer";
 
-/// The remaining part of [`ALL_STEPS_MAX`]. There may be a thousand policies, and each write waits for all of them.
+/// The number of evaluation steps that a request has left of [`REQUEST_STEPS_MAX`]. The shared limit is needed because
+/// there may be a thousand policies, and each write waits for all of them.
 #[derive(Debug)]
 pub(crate) struct Steps(Cell<usize>);
 
 impl Steps {
-    /// The budget for a request that writes this many objects.
+    /// The budget for a request that writes `count` objects.
     pub(crate) fn for_objects(count: usize) -> Self {
-        Self(Cell::new(count * ALL_STEPS_MAX))
+        Self(Cell::new(count * REQUEST_STEPS_MAX))
     }
 
-    /// Runs `compute` with at most `steps_max` steps, and subtracts the steps that it used.
+    /// Runs `compute` with at most `steps_max` steps. Then subtracts the used steps from this budget.
     pub(crate) fn spend<T>(&self, steps_max: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
         let budget = steps_max.min(self.0.get());
         let mut left = budget;
@@ -42,7 +43,7 @@ impl Steps {
     }
 }
 
-/// A condition.
+/// One item of `matchConditions`.
 #[derive(Debug)]
 pub(crate) struct Condition {
     name: String,
@@ -63,7 +64,7 @@ impl Condition {
     }
 }
 
-/// Whether all conditions are true. If one is false, errors in the others are ignored.
+/// Whether all conditions are true. If one condition is false, errors in the other conditions are ignored.
 pub(crate) fn all_hold(
     conditions: &[Condition],
     variables: &BTreeMap<&str, Val<'_>>,
@@ -75,7 +76,7 @@ pub(crate) fn all_hold(
             match condition.program.run(variables.clone(), steps) {
                 Ok(Val::Bool(true)) => {}
                 Ok(Val::Bool(false)) => return Ok(false),
-                Ok(_) => error = Some(format!("{}: it is neither true nor false", condition.name)),
+                Ok(_) => error = Some(format!("{}: the result is not a boolean", condition.name)),
                 Err(why) => error = Some(format!("{}: {why}", condition.name)),
             }
         }
@@ -110,8 +111,8 @@ pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], ca
         let name = condition["name"].as_str().unwrap_or_default();
         if name.is_empty() {
             causes.required(format!("{path}.name"), "");
-        } else if let Some(complaint) = names::qualified(name) {
-            causes.invalid(format!("{path}.name"), &json!(name), &complaint);
+        } else if let Some(error) = names::qualified(name) {
+            causes.invalid(format!("{path}.name"), &json!(name), &error);
         }
         if seen.contains(&name) {
             causes.duplicate(format!("{path}.name"), &json!(name));
@@ -121,7 +122,7 @@ pub(crate) fn check(conditions: &Value, path: &str, extra_variables: &[&str], ca
     }
 }
 
-/// Validates the expression in a field. It may read the variables of conditions, and those in `extra_variables`.
+/// Validates the CEL expression in `parent[field]`. The expression may read [`VARIABLES`] and `extra_variables`.
 pub(crate) fn expression(
     parent: &Value,
     path: &str,
@@ -150,7 +151,7 @@ mod tests {
     use crate::store::View;
 
     #[test]
-    fn one_false_condition_decides() {
+    fn a_false_condition_hides_errors_in_other_conditions() {
         let conditions = Condition::read_all(&json!([
             {"name": "broken", "expression": "object.absent == 1"},
             {"name": "b", "expression": "object.metadata.name != 'skip-me'"},

@@ -5,18 +5,18 @@ use serde_json::Value;
 use crate::resource::kinds::registry::{Row, kinds};
 use crate::resource::selector::Labels;
 
-/// The operation and resource of a request, in the terms that rules use.
+/// The operation and the resource of a request. Rules are matched against these values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Target<'a> {
     /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
     pub operation: &'a str,
     pub kind: &'a Row<'a>,
-    /// "" for the object itself.
+    /// The subresource, such as `status`. Empty if the request is for the object itself.
     pub subresource: &'a str,
     pub name: &'a str,
 }
 
-/// One rule.
+/// One rule of a webhook or a policy. It lists the operations and resources that match.
 #[derive(Debug)]
 struct Rule {
     operations: Vec<String>,
@@ -73,11 +73,11 @@ impl Rule {
 #[derive(Debug)]
 pub(crate) struct Matching {
     rules: Vec<Rule>,
-    excluded: Vec<Rule>,
-    /// Whether it matches all resources because it has no rules.
-    any_resource: bool,
+    excluded_rules: Vec<Rule>,
+    /// Whether all resources match. This is true for a policy's binding that has no rules.
+    matches_any_resource: bool,
     /// Whether a rule for one version of a resource matches all its versions.
-    any_version: bool,
+    matches_any_version: bool,
     namespaces: Labels,
     objects: Labels,
 }
@@ -96,9 +96,9 @@ impl Matching {
         };
         Self {
             rules: read_rules(rules),
-            excluded: read_rules("excludeResourceRules"),
-            any_resource: false,
-            any_version: matching["matchPolicy"] != "Exact",
+            excluded_rules: read_rules("excludeResourceRules"),
+            matches_any_resource: false,
+            matches_any_version: matching["matchPolicy"] != "Exact",
             namespaces: selector("namespaceSelector"),
             objects: selector("objectSelector"),
         }
@@ -108,27 +108,27 @@ impl Matching {
     pub(crate) fn of_binding(matching: &Value) -> Self {
         let parsed = Self::read(matching, "resourceRules");
         Self {
-            any_resource: parsed.rules.is_empty(),
+            matches_any_resource: parsed.rules.is_empty(),
             ..parsed
         }
     }
 
-    /// The version of the resource that a rule matches, preferring the request's own version; `None` if no rule
-    /// matches.
+    /// Returns the API version in which a rule matches the target. The version of the request is preferred. Returns
+    /// `None` if no rule matches.
     pub(crate) fn version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
         let any_matches =
             |rules: &[Rule], version: &str| rules.iter().any(|rule| rule.matches(target, version));
         let mut versions = vec![target.kind.version];
-        if self.any_version {
+        if self.matches_any_version {
             versions.extend(other_versions(target.kind));
         }
         if versions
             .iter()
-            .any(|version| any_matches(&self.excluded, version))
+            .any(|version| any_matches(&self.excluded_rules, version))
         {
             return None;
         }
-        if self.any_resource {
+        if self.matches_any_resource {
             return Some(target.kind.version);
         }
         let candidates = versions.into_iter();
@@ -137,12 +137,13 @@ impl Matching {
             .find(|version| any_matches(&self.rules, version))
     }
 
-    /// Whether it selects a namespace with these labels. `None` (an object without a namespace) is always selected.
+    /// Whether `namespaceSelector` matches a namespace with these labels. `None` stands for an object without a
+    /// namespace, and always matches.
     pub(crate) fn selects_namespace(&self, labels: Option<&Value>) -> bool {
         labels.is_none_or(|labels| self.namespaces.matches_json(labels))
     }
 
-    /// Whether it selects one of these objects.
+    /// Whether `objectSelector` matches at least one of `objects`, which are the new and the old object.
     pub(crate) fn selects_object(&self, objects: [&Value; 2]) -> bool {
         let has_labels = |object: &&Value| object["metadata"].is_object();
         let mut objects = objects.into_iter().filter(has_labels);
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn selectors_look_at_both_objects() {
+    fn an_object_selector_matches_the_old_or_the_new_object() {
         let matching = Matching::read(
             &json!({"objectSelector": {"matchLabels": {"a": "b"}}}),
             "rules",

@@ -1,4 +1,5 @@
-//! [`Notes`] collects the audit annotations of one request: texts that policies and webhooks add to its line in the audit log.
+//! [`Notes`] collects the audit annotations ("notes") of one request. A note is a text that a policy or a webhook adds
+//! to the request's line in the audit log.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +9,15 @@ use crate::resource::limits::without_middle;
 
 /// The annotation key for failed validations, as in Kubernetes.
 const FAILURES_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// The key of the annotation that counts the notes which were dropped because of the size limit.
+/// The key of an annotation that says how many notes were dropped because of the limits below.
 const DROPPED_KEY: &str = "kagero.dev/missing-annotations";
 /// The maximum number of failed validations that are listed, as in Kubernetes.
 const FAILURES_MAX: usize = 50;
 /// Longest text of one note, in bytes, as in Kubernetes.
 const TEXT_BYTES_MAX: usize = 10 * 1024;
-/// The maximum total size of the notes of one request, in bytes. Deleting a collection may involve thousands of
-/// objects.
-const ALL_BYTES_MAX: usize = 64 * 1024;
+/// The maximum total size of the notes of one request, in bytes. The limit is needed because one request may delete a
+/// collection of thousands of objects.
+const TOTAL_BYTES_MAX: usize = 64 * 1024;
 
 /// The notes about one request.
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ pub(crate) struct Notes {
 impl Notes {
     /// Adds a failed validation.
     pub(crate) fn add_failure(&mut self, failure: Value) {
-        if self.failures.len() < FAILURES_MAX && self.reserve(failure.to_string().len()) {
+        if self.failures.len() < FAILURES_MAX && self.try_reserve(failure.to_string().len()) {
             self.failures.push(failure);
         } else {
             self.dropped += 1;
@@ -44,23 +45,23 @@ impl Notes {
         if existing.is_some_and(|existing| existing.contains(&text)) {
             return;
         }
-        if self.reserve(key.len() + text.len()) {
+        if self.try_reserve(key.len() + text.len()) {
             self.texts.entry(key).or_default().push(text);
         } else {
             self.dropped += 1;
         }
     }
 
-    fn reserve(&mut self, bytes: usize) -> bool {
+    fn try_reserve(&mut self, bytes: usize) -> bool {
         let sum = self.bytes + bytes;
-        let fits = sum <= ALL_BYTES_MAX;
+        let fits = sum <= TOTAL_BYTES_MAX;
         if fits {
             self.bytes = sum;
         }
         fits
     }
 
-    /// The annotations of the request.
+    /// Converts the notes into the request's audit annotations.
     pub(crate) fn finish(self) -> BTreeMap<String, String> {
         let texts = self.texts.into_iter();
         let mut annotations: BTreeMap<_, _> =
@@ -99,10 +100,10 @@ mod tests {
         (0..100).for_each(|at| notes.add("p/a".to_owned(), &format!("{at}{}", "é".repeat(9_000))));
         (0..60).for_each(|at| notes.add_failure(json!(at)));
         let annotations = notes.finish();
-        assert!(annotations["p/a"].len() <= ALL_BYTES_MAX);
+        assert!(annotations["p/a"].len() <= TOTAL_BYTES_MAX);
         assert_eq!(
             annotations[DROPPED_KEY], "104",
-            "only six texts of 10 KiB and 50 failures fit"
+            "only six texts of 10 KiB and 50 failures should fit"
         );
     }
 }

@@ -1,7 +1,7 @@
 //! Admission policies: CEL rules that the API server itself applies to clients' writes, without a webhook.
 //!
 //! These are Kubernetes' `ValidatingAdmissionPolicy` and `MutatingAdmissionPolicy`. A policy does nothing until a
-//! binding names it. `plan/policies.rs` decides when they run.
+//! binding names the policy. `plan/policies.rs` decides when policies run.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::resource::rbac::Authorizer;
 use crate::resource::schema::json::non_empty_str;
 use crate::store::View;
 
-/// How many steps one policy may take for one write: about 0.1 s.
+/// The maximum number of CEL evaluation steps for one policy in one write. They take about 0.1 s.
 const STEPS_MAX: usize = 2_000_000;
 
 const VALIDATING_PREFIX: &str = "validatingadmissionpolicies.admissionregistration.k8s.io/";
@@ -26,7 +26,7 @@ const MUTATING_PREFIX: &str = "mutatingadmissionpolicies.admissionregistration.k
 static POLICIES: ParseCache<Policy> = ParseCache::new();
 static BINDINGS: ParseCache<Binding> = ParseCache::new();
 
-/// A policy.
+/// A parsed validating or mutating admission policy.
 #[derive(Debug)]
 pub(crate) struct Policy {
     pub name: String,
@@ -34,9 +34,9 @@ pub(crate) struct Policy {
     conditions: Vec<Condition>,
     /// Whether the write continues if an expression fails, or if the parameters are missing.
     fails_open: bool,
-    /// Whether it runs again if the object was changed after it ran (`reinvocationPolicy: IfNeeded`).
+    /// Whether the policy runs again if the object changes after the first run (`reinvocationPolicy: IfNeeded`).
     pub is_reinvocable: bool,
-    /// The apiVersion and kind of its parameters.
+    /// The `apiVersion` and `kind` of the objects that hold the policy's parameters.
     pub params: Option<(String, String)>,
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
@@ -74,13 +74,13 @@ pub(crate) struct Binding {
     pub denies: bool,
     pub warns: bool,
     pub audits: bool,
-    /// `validationActions`.
+    /// The `validationActions` as JSON. `denies`, `warns` and `audits` are parsed from this list.
     pub actions: Value,
 }
 
-/// How a mutation changes an object.
+/// The value that a mutation has computed: a configuration to merge into the object, or a JSON patch.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Changes {
+pub(crate) enum MutationResult {
     Merge(Value),
     Patch(Value),
 }
@@ -96,9 +96,10 @@ pub(crate) struct Violation {
 /// The result of validating a write with one policy.
 #[derive(Debug, Default)]
 pub(crate) struct Evaluation {
-    /// The failed validations, each with its index. The binding's `validationActions` decide their effect.
+    /// The failed validations, each with its index in `spec.validations`. The binding's `validationActions` decide
+    /// whether a failed validation denies the write.
     pub violations: Vec<(usize, Violation)>,
-    /// Errors in the policy itself. They refuse the write regardless of the binding's actions.
+    /// Errors in the policy itself. Such an error denies the write, whatever the binding's actions are.
     pub policy_errors: Vec<Violation>,
     /// Keys and texts for the audit log.
     pub notes: Vec<(String, String)>,
@@ -110,7 +111,7 @@ pub(crate) struct Write<'a> {
     pub object: &'a Value,
     pub before: &'a Value,
     pub request: &'a Value,
-    /// The namespace's object, null if there is none.
+    /// The Namespace that contains the object. Null if the object has no namespace.
     pub namespace: &'a Value,
     pub authorizer: &'a Authorizer<'a>,
     pub steps: &'a Steps,
@@ -136,7 +137,8 @@ pub(crate) fn bindings(view: &View, mutating: bool) -> Vec<Arc<Binding>> {
     BINDINGS.all(view, prefix, Binding::read)
 }
 
-/// Whether the rules of a bound policy match a write. The policy's selectors may still exclude the write.
+/// Whether a policy's rules match a write, and at least one binding exists. The policy's selectors may still exclude
+/// the write.
 pub(crate) fn any_policy_matches(view: &View, mutating: bool, target: &Target<'_>) -> bool {
     let is_match = |policy: &Arc<Policy>| policy.matching.version(target).is_some();
     !bindings(view, mutating).is_empty() && policies(view, mutating).iter().any(is_match)
@@ -176,7 +178,7 @@ impl Policy {
         }
     }
 
-    /// Validates a write with these parameters.
+    /// Validates a write. `params` is the object that holds the policy's parameters.
     pub(crate) fn evaluate(&self, write: Write<'_>, params: &Value) -> Evaluation {
         let evaluate = |steps: &mut usize| {
             let mut evaluation = Evaluation::default();
@@ -198,7 +200,7 @@ impl Policy {
                     }
                     Ok(Val::Text(_) | Val::Null) => {}
                     Ok(_) => evaluation.policy_errors.push(Violation::invalid(format!(
-                        "the valueExpression of audit annotation '{key}' makes neither a string nor null"
+                        "the valueExpression of audit annotation '{key}' returns neither a string nor null"
                     ))),
                     Err(why) => evaluation.policy_errors.extend(self.failure_violation(format!(
                         "the valueExpression of audit annotation '{key}' resulted in error: {why}"
@@ -225,7 +227,7 @@ impl Policy {
         index: usize,
         write: Write<'_>,
         params: &Value,
-    ) -> Result<Option<Changes>, Violation> {
+    ) -> Result<Option<MutationResult>, Violation> {
         let Some(mutation) = self.mutations.get(index) else {
             return Ok(None);
         };
@@ -236,15 +238,15 @@ impl Policy {
             let (Mutation::Merge(program) | Mutation::Patch(program)) = mutation;
             let value = program.run(variables, steps)?.to_json()?;
             Ok(Some(match mutation {
-                Mutation::Merge(_) => Changes::Merge(value),
-                Mutation::Patch(_) => Changes::Patch(value),
+                Mutation::Merge(_) => MutationResult::Merge(value),
+                Mutation::Patch(_) => MutationResult::Patch(value),
             }))
         };
         let computed = write.steps.spend(STEPS_MAX, compute);
         computed.or_else(|why: String| self.failure_violation(why).map_or(Ok(None), Err))
     }
 
-    /// The number of its mutations.
+    /// The number of mutations in the policy.
     pub(crate) fn mutation_count(&self) -> usize {
         self.mutations.len()
     }
@@ -254,7 +256,7 @@ impl Policy {
         (!self.fails_open).then(|| Violation::invalid(why))
     }
 
-    /// All variables for the policy's expressions; `None` if one of its conditions is false.
+    /// Computes all variables for the policy's expressions. Returns `None` if one of the `matchConditions` is false.
     fn variables<'a>(
         &'a self,
         write: Write<'a>,
@@ -277,7 +279,7 @@ impl Policy {
         let mut evaluated = Vec::new();
         for (name, program) in &self.variables {
             scope.insert("variables", Val::Entries(Rc::new(evaluated.clone())));
-            // A variable that fails is left out, so the error appears only where it is read.
+            // A variable whose expression fails is left out. Then only the expressions that read the variable fail.
             if let Ok(value) = program.run(scope.clone(), steps) {
                 evaluated.push((Val::Text(Text::Borrowed(name)), value));
             }
@@ -326,13 +328,13 @@ impl Validation {
                 ));
             }
         }
-        let computed = self.message_program.as_ref();
-        let computed = computed.and_then(|program| program.run(variables.clone(), steps).ok());
-        let computed = match computed {
+        let custom_message = self.message_program.as_ref();
+        let custom_message = custom_message.and_then(|program| program.run(variables.clone(), steps).ok());
+        let custom_message = match custom_message {
             Some(Val::Text(text)) if !text.trim().is_empty() => Some(text.trim().to_owned()),
             _ => None,
         };
-        let message = computed.or_else(|| self.message.clone());
+        let message = custom_message.or_else(|| self.message.clone());
         let reason = self.reason.clone();
         Ok(Some(Violation {
             message: message.unwrap_or_else(|| format!("failed expression: {expression}")),
@@ -399,16 +401,16 @@ mod tests {
     #[test]
     fn all_policies_share_one_step_budget() {
         let ten = "[0,1,2,3,4,5,6,7,8,9]";
-        let slow = (0..7).fold("true".to_owned(), |rule, n| {
+        let slow_expression = (0..7).fold("true".to_owned(), |rule, n| {
             format!("{ten}.all(a{n}, {rule})")
         });
-        let policy = Policy::read(&json!({"spec": {"validations": [{"expression": slow}]}}));
+        let policy = Policy::read(&json!({"spec": {"validations": [{"expression": slow_expression}]}}));
         let steps = Steps::for_objects(1);
         let evaluate = || evaluate(&policy, &Value::Null, &steps, &Value::Null);
-        let left = || steps.spend(usize::MAX, |left| *left);
-        assert!(left() > 1_000_000);
-        (0..1_000).for_each(|_| assert_eq!(evaluate().len(), 1, "the write is refused"));
-        assert_eq!(left(), 0, "the first evaluations used up the shared budget");
+        let steps_left = || steps.spend(usize::MAX, |steps_left| *steps_left);
+        assert!(steps_left() > 1_000_000);
+        (0..1_000).for_each(|_| assert_eq!(evaluate().len(), 1, "the write should be refused"));
+        assert_eq!(steps_left(), 0, "the shared budget should be used up");
     }
 
     #[test]
@@ -455,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn mutations_make_configurations_and_patches() {
+    fn mutations_return_apply_configurations_and_json_patches() {
         let policy = Policy::read(&json!({"spec": {"mutations": [
             {"patchType": "ApplyConfiguration", "applyConfiguration": {
                 "expression": "Object{spec: Object.spec{replicas: object.spec.replicas + 1}}"}},
@@ -471,10 +473,10 @@ mod tests {
         };
         assert_eq!(
             change(0),
-            Some(Changes::Merge(json!({"spec": {"replicas": 2}})))
+            Some(MutationResult::Merge(json!({"spec": {"replicas": 2}})))
         );
         let patch = json!([{"op": "add", "path": "/metadata/labels/a~1b", "value": "c"}]);
-        assert_eq!(change(1), Some(Changes::Patch(patch)));
+        assert_eq!(change(1), Some(MutationResult::Patch(patch)));
         assert_eq!(change(2), None);
     }
 }

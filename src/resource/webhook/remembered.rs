@@ -8,11 +8,12 @@ use serde_json::Value;
 
 use crate::store::View;
 
-/// The maximum number of objects of one kind that are cached, and that may exist (`plan/read_by_all.rs`). A cluster
-/// with all known operators has about a hundred of each kind.
+/// The maximum number of cached objects of one kind. `plan/read_by_all.rs` does not allow more objects than this to
+/// exist. Even a cluster that runs all known operators has only about a hundred objects of each kind.
 pub const OBJECTS_MAX: usize = 1_000;
 
-/// A cache by store key. It only saves work: an entry is used only for exactly the JSON that it was parsed from.
+/// Maps a store key to an object's JSON and its parsed form. The cache never returns outdated data, because an entry is
+/// used only if its JSON equals the JSON in the store.
 pub(crate) struct ParseCache<T>(Mutex<BTreeMap<String, (Bytes, Arc<T>)>>);
 
 impl<T> ParseCache<T> {
@@ -20,27 +21,27 @@ impl<T> ParseCache<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// All objects whose keys begin with `prefix`, ordered by key.
+    /// Returns the parsed form of all objects whose keys begin with `prefix`, ordered by key.
     pub(crate) fn all(&self, view: &View, prefix: &str, parse: fn(&Value) -> T) -> Vec<Arc<T>> {
         let records = view.range(prefix);
         let objects = records.map(|(key, record)| self.get_or_parse(key, &record.value, parse));
         objects.collect()
     }
 
-    fn get_or_parse(&self, key: &str, source: &Bytes, parse: fn(&Value) -> T) -> Arc<T> {
+    fn get_or_parse(&self, key: &str, json: &Bytes, parse: fn(&Value) -> T) -> Arc<T> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((cached_source, parsed)) = entries.get(key)
-            && cached_source == source
+        if let Some((cached_json, parsed)) = entries.get(key)
+            && cached_json == json
         {
             return parsed.clone();
         }
-        let object = serde_json::from_slice(source).unwrap_or_default();
+        let object = serde_json::from_slice(json).unwrap_or_default();
         let parsed = Arc::new(parse(&object));
-        // The mutating and the validating kind share one cache.
+        // The limit is doubled because one cache holds two kinds, a mutating kind and a validating kind.
         if entries.len() >= 2 * OBJECTS_MAX {
             entries.clear();
         }
-        entries.insert(key.to_owned(), (source.clone(), parsed.clone()));
+        entries.insert(key.to_owned(), (json.clone(), parsed.clone()));
         parsed
     }
 }

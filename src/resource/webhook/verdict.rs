@@ -10,7 +10,7 @@ use crate::resource::schema::json::non_empty_str;
 /// What a webhook has decided.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// The write is allowed, with this JSON patch if there is one.
+    /// The write is allowed. `patch` is a JSON patch that the webhook wants to apply to the object.
     Allowed {
         patch: Option<Value>,
         warnings: Vec<String>,
@@ -20,7 +20,8 @@ pub(crate) enum Verdict {
 }
 
 impl Verdict {
-    /// Parses the answer to the request with this UID. If it is invalid, the webhook's failure policy decides.
+    /// Parses the webhook's answer to the request with `uid`. If the answer is invalid, the webhook's `failurePolicy`
+    /// decides the verdict.
     pub(crate) fn read(hook: &Hook, uid: &str, answer: &Answer) -> Self {
         let parsed = answer.as_ref().map_err(Clone::clone);
         let parsed = parsed.and_then(|review| Self::parse_review(hook, uid, review));
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_denial_says_why() {
+    fn a_denial_has_the_code_and_message_of_the_webhook() {
         for (status, code, message) in [
             (json!(null), 400, "without explanation"),
             (json!({"message": "no", "code": 403}), 403, ": no"),
@@ -130,7 +131,7 @@ mod tests {
         ] {
             let result = json!({"uid": "u", "allowed": false, "status": status});
             let Verdict::Denied(status) = read("Ignore", &result) else {
-                panic!("{result}")
+                panic!("the write should be denied: {result}")
             };
             assert_eq!(status.code, code);
             assert!(status.message.ends_with(message), "{status}");
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_answer_counts_as_no_answer() {
+    fn an_invalid_answer_is_handled_by_the_failure_policy() {
         let allowed = Verdict::Allowed {
             patch: None,
             warnings: Vec::new(),
@@ -153,7 +154,7 @@ mod tests {
         ] {
             assert_eq!(read("Ignore", &response), allowed, "{response}");
             let Verdict::Denied(status) = read("Fail", &response) else {
-                panic!("{response}")
+                panic!("the write should be denied: {response}")
             };
             assert_eq!(status.code, 500);
             assert!(status.message.contains("failed calling webhook \"h\""));

@@ -1,4 +1,4 @@
-//! Affinity between pods and topology spread, with nodes in zones.
+//! Tests affinity between pods and topology spread, on nodes that are in different zones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn in_zone(name: &str, zone: &str) -> (&'static str, Value) {
     )
 }
 
-/// Nodes n0, n1, … in these zones.
+/// Creates the nodes n0, n1, …, one for each item of `zones`.
 fn zones(zones: &[&str]) -> Vec<(&'static str, Value)> {
     let nodes = zones.iter().enumerate();
     nodes
@@ -31,30 +31,30 @@ fn zones(zones: &[&str]) -> Vec<(&'static str, Value)> {
         .collect()
 }
 
-fn object(name: &str, app: &str, spec: &Value) -> Value {
-    let mut object = json!({
+fn pod_object(name: &str, app: &str, spec: &Value) -> Value {
+    let mut pod_object = json!({
         "metadata": {"name": name, "namespace": "default", "labels": {"app": app}, "ownerReferences": [
             {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": app, "uid": app, "controller": true}]},
         "spec": {"containers": [{"name": "c"}]},
     });
-    json_patch::merge(&mut object["spec"], spec);
-    object
+    json_patch::merge(&mut pod_object["spec"], spec);
+    pod_object
 }
 
-/// A pod that runs already.
+/// A pod that is already bound to `node`.
 fn bound(name: &str, app: &str, node: &str, spec: &Value) -> (&'static str, Value) {
-    let mut object = object(name, app, spec);
-    object["spec"]["nodeName"] = json!(node);
-    ("pods", object)
+    let mut pod_object = pod_object(name, app, spec);
+    pod_object["spec"]["nodeName"] = json!(node);
+    ("pods", pod_object)
 }
 
 fn pending(app: &str, count: usize, spec: &Value) -> Vec<(ObjectKey, Arc<Pod>)> {
-    let one = |at: usize| {
+    let replica = |at: usize| {
         let name = format!("{app}-{at}");
-        let pod = serde_json::from_value(object(&name, app, spec)).unwrap();
+        let pod = serde_json::from_value(pod_object(&name, app, spec)).unwrap();
         (ObjectKey::new("default", name), Arc::new(pod))
     };
-    (0..count).map(one).collect()
+    (0..count).map(replica).collect()
 }
 
 fn run(cache: &Cache, pods: &[(ObjectKey, Arc<Pod>)]) -> Plan {
@@ -109,7 +109,7 @@ fn a_pod_respects_the_anti_affinity_of_bound_pods() {
 }
 
 #[test]
-fn the_first_of_a_group_goes_anywhere_and_the_others_follow() {
+fn pods_with_affinity_to_each_other_all_go_to_one_zone() {
     let near = affinity_spec("podAffinity", REQUIRED, &term("web", "zone"));
     let plan = run(
         &cache(&zones(&["a", "a", "b", "b"])),
@@ -166,7 +166,7 @@ fn namespaces_are_chosen_by_name_or_label() {
 }
 
 #[test]
-fn preferences_decide_where_there_is_a_choice() {
+fn preferred_affinity_decides_among_feasible_nodes() {
     let mut objects = zones(&["a", "b"]);
     objects.push(bound("cache", "cache", "n1", &json!({})));
     let cache = cache(&objects);
@@ -183,7 +183,7 @@ fn preferences_decide_where_there_is_a_choice() {
 }
 
 #[test]
-fn a_rollout_is_spread_for_itself_by_match_label_keys() {
+fn match_label_keys_spread_new_pods_without_counting_old_pods() {
     let mut objects = zones(&["a", "b"]);
     for name in ["old-1", "old-2"] {
         let mut old = bound(name, "web", "n0", &json!({}));
@@ -205,7 +205,7 @@ fn a_rollout_is_spread_for_itself_by_match_label_keys() {
 }
 
 #[test]
-fn too_few_domains_take_no_more_than_the_skew() {
+fn below_min_domains_each_domain_gets_at_most_max_skew_pods() {
     let constraint = json!({"maxSkew": 2, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
         "minDomains": 3, "labelSelector": {"matchLabels": {"app": "web"}}});
     let spread = json!({"topologySpreadConstraints": [constraint]});
@@ -220,10 +220,10 @@ fn too_few_domains_take_no_more_than_the_skew() {
     );
 }
 
-/// Uses nodes in random zones, with capacity for few pods and with random pods on them. Each placement must keep the
-/// requested skew, which the test computes again from the plan.
+/// The nodes are in random zones, have capacity for only a few pods, and may already run a pod. After each placement in
+/// the plan, the test computes the skew itself and compares the result with `maxSkew`.
 #[test]
-fn the_skew_holds_after_each_placement() {
+fn no_placement_exceeds_the_maximum_skew() {
     let mut entropy = StdRng::seed_from_u64(11);
     let mut placed = 0;
     for round in 0..200 {
@@ -267,7 +267,7 @@ fn the_skew_holds_after_each_placement() {
             placed += 1;
         }
     }
-    assert!(placed > 500, "{placed} pods were placed in all");
+    assert!(placed > 500, "only {placed} pods were placed");
 }
 
 #[test]

@@ -41,7 +41,8 @@ fn run(cache: &Cache, pending: &[Value]) -> Plan {
     )
 }
 
-/// `pod<node:victims`, one for each preemption.
+/// Formats each preemption as `pod<node:victims`. For example, `high<n1:a,b` means that `high` evicts `a` and `b` from
+/// `n1`.
 fn preemptions_of(plan: &Plan) -> Vec<String> {
     let preemptions = plan.preemptions.iter();
     let victims = |keys: &[ObjectKey]| {
@@ -104,7 +105,7 @@ fn fewest_pods_are_evicted_and_none_of_equal_priority() {
 }
 
 #[test]
-fn a_budget_is_kept_if_another_node_can_help() {
+fn a_disruption_budget_is_respected_if_another_node_has_victims() {
     let budget = |allowed: i32| {
         let object = json!({
             "metadata": {"name": "b", "namespace": "default"},
@@ -128,7 +129,7 @@ fn a_budget_is_kept_if_another_node_can_help() {
     assert_eq!(
         run(0),
         ["p<n2:b"],
-        "a pod of higher priority is evicted, because no budget protects it"
+        "pod b should be evicted, because the budget protects pod a"
     );
     let single_node = [nodes[0].clone(), pods[0].clone(), budget(0)];
     assert_eq!(
@@ -142,11 +143,11 @@ fn pod_preempts_a_less_important_one_with_anti_affinity() {
     let term = json!({"labelSelector": {"matchLabels": {"app": "p"}}, "topologyKey": "kubernetes.io/hostname"});
     let apart =
         json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
-    let loner = with(
+    let avoiding_pod = with(
         pod_on("n1", "loner", 1, 1),
         json!({"spec": {"affinity": apart}}),
     );
-    let objects = [node("n1", "4", "8Gi"), loner, pod_on("n1", "other", 1, 1)];
+    let objects = [node("n1", "4", "8Gi"), avoiding_pod, pod_on("n1", "other", 1, 1)];
     assert_eq!(
         preemptions_of(&run(&cache(&objects), &[object("p", 9, 1)])),
         ["p<n1:loner"]
@@ -171,14 +172,14 @@ fn while_victims_stop_no_other_pod_is_evicted_or_takes_the_capacity() {
     let plan = run(&cache(&objects), &[object("young", 1, 2)]);
     assert!(
         plan.bindings.is_empty(),
-        "the node is reserved for the nominated pod"
+        "the node should be reserved for the nominated pod"
     );
     let plan = run(&cache(&objects), &[high]);
     assert_eq!(plan.bindings[0].node, "n1");
 }
 
-/// Runs pods of random priorities on full nodes; victims come back as new pods. After a few rounds there must be no
-/// more evictions, and no waiting pod that could preempt one of lower priority.
+/// Schedules pods of several priorities and random sizes on full nodes. Each victim becomes a pending pod again. After
+/// a few rounds, the scheduler must stop binding and evicting pods.
 #[test]
 fn preemption_terminates() {
     let mut entropy = StdRng::seed_from_u64(5);
@@ -231,5 +232,5 @@ fn preemption_terminates() {
         }
         assert!(has_settled, "round {seed} does not terminate");
     }
-    assert!(evictions > 50, "{evictions} pods were evicted in total");
+    assert!(evictions > 50, "only {evictions} pods were evicted");
 }

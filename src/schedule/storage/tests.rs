@@ -9,7 +9,7 @@ use super::super::{Cluster, Plan, plan, wants_node};
 use super::*;
 use crate::resource::cache::storage::LOCAL_PATH;
 
-const LOCAL: &str = "local-path";
+const CLASS_NAME: &str = "local-path";
 
 /// Places the pods that have no node.
 fn place(cache: &Cache) -> Plan {
@@ -22,21 +22,21 @@ fn place(cache: &Cache) -> Plan {
 }
 
 fn class() -> (&'static str, Value) {
-    let object = json!({"metadata": {"name": LOCAL}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
+    let object = json!({"metadata": {"name": CLASS_NAME}, "provisioner": LOCAL_PATH, "volumeBindingMode": "WaitForFirstConsumer"});
     ("storageclasses.storage.k8s.io", object)
 }
 
 fn claim(extra: Value) -> (&'static str, Value) {
     let mut object = json!({
         "metadata": {"name": "data", "namespace": "default", "uid": "u"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": LOCAL},
+        "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": CLASS_NAME},
         "status": {"phase": "Pending"},
     });
     json_patch::merge(&mut object, &extra);
     ("persistentvolumeclaims", object)
 }
 
-/// The claim, bound to a volume on this node.
+/// Returns a bound claim and its volume. The volume is on `node`.
 fn bound(node: &str, extra: Value) -> [(&'static str, Value); 2] {
     let on_node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
     let volume = json!({"metadata": {"name": "v"}, "spec": {
@@ -62,7 +62,7 @@ fn nodes() -> Vec<(&'static str, Value)> {
 }
 
 #[test]
-fn a_pod_goes_to_its_volumes_node() {
+fn a_pod_is_placed_on_the_node_of_its_volume() {
     let mut objects = nodes();
     objects.extend(bound("n2", json!({})));
     objects.push(pod("p"));
@@ -77,19 +77,19 @@ fn the_first_pod_chooses_the_node_and_waits_for_the_volume() {
     let plan = place(&cache(&objects));
     assert!(plan.bindings.is_empty());
     assert_eq!(plan.selections.len(), 1);
-    assert_eq!(plan.awaiting_volumes.len(), 2, "both pods use the claim");
+    assert_eq!(plan.awaiting_volumes.len(), 2, "both pods should wait");
     let annotations = json!({"metadata": {"annotations": {SELECTED_NODE: "n3"}}});
     let mut objects = nodes();
     objects.extend([class(), claim(annotations), pod("p")]);
     let plan = place(&cache(&objects));
-    assert!(plan.selections.is_empty(), "the claim already has a node");
+    assert!(plan.selections.is_empty(), "the claim should keep its node");
     assert_eq!(plan.awaiting_volumes.len(), 1);
 }
 
 #[test]
 fn a_pod_that_must_wait_says_why_in_one_sentence() {
     let terminating = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}});
-    let condition = json!([{"type": BOUND, "status": "False", "message": "Its volume is on node n9, which is gone"}]);
+    let condition = json!([{"type": BOUND_CONDITION, "status": "False", "message": "Its volume is on node n9, which is gone"}]);
     let exclusive = json!({"spec": {"accessModes": ["ReadWriteOncePod"]}});
     let mut other = pod("other");
     other.1["spec"]["nodeName"] = json!("n1");

@@ -11,13 +11,13 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde_json::{Value, json};
 
-use super::super::plan::plan_comparing;
+use super::super::plan::plan_with_nodes_min;
 use super::{cache, with};
 use crate::resource::ObjectKey;
 use crate::schedule::{Cluster, Plan};
 
-/// Nodes have none, one or more of these labels.
-const KEYS: [&str; 3] = ["host", "rack", "zone"];
+/// The topology labels. A node may have any subset of them.
+const TOPOLOGY_KEYS: [&str; 3] = ["host", "rack", "zone"];
 /// The cost of a node that lacks the topology label of a spread constraint.
 const MISSING_LABEL_COST: i64 = i64::MAX / 1_000;
 
@@ -40,7 +40,7 @@ enum TermKind {
     SpreadIfPossible,
 }
 
-/// A pod's rule about the pods of an app, in the topology with this index.
+/// A pod's rule about the pods with the label `app`. `topology` is an index into [`TOPOLOGY_KEYS`].
 #[derive(Clone, Copy, Debug)]
 struct PodRule {
     term_kind: TermKind,
@@ -128,19 +128,19 @@ impl World {
     /// The nodes whose pods count for a topology spread constraint of this pod.
     fn eligible_nodes(&self, pod: &Group, rule: PodRule) -> Vec<usize> {
         let is_soft = |term_kind| term_kind == TermKind::SpreadIfPossible;
-        let same = pod.rules.iter().filter(|other| {
+        let same_strength = pod.rules.iter().filter(|other| {
             matches!(
                 other.term_kind,
                 TermKind::Spread(_) | TermKind::SpreadIfPossible
             ) && is_soft(other.term_kind) == is_soft(rule.term_kind)
         });
-        let keys: Vec<usize> = same.map(|other| other.topology).collect();
-        let counts = |node: &usize| {
+        let keys: Vec<usize> = same_strength.map(|other| other.topology).collect();
+        let is_eligible = |node: &usize| {
             let machine = &self.machines[*node];
             let mut keys = keys.iter();
             (machine.has_disk || !pod.wants_disk) && keys.all(|key| machine.domains[*key].is_some())
         };
-        (0..self.machines.len()).filter(counts).collect()
+        (0..self.machines.len()).filter(is_eligible).collect()
     }
 
     /// The number of pods that a topology spread constraint selects, in each domain.
@@ -179,7 +179,7 @@ impl World {
                 _ => false,
             }
         };
-        let is_repelled = KEYS.iter().enumerate().any(|(topology, _)| {
+        let is_repelled = TOPOLOGY_KEYS.iter().enumerate().any(|(topology, _)| {
             let mut others = self
                 .pods_in_domain(node, topology)
                 .flat_map(|other| &other.rules);
@@ -196,34 +196,34 @@ impl World {
             && self.meets_affinity(pod, node)
     }
 
-    /// Whether the pod's required affinity is met on this node, or the pod is the first of a group with affinity to
-    /// itself.
+    /// Whether the pod's required affinity is met on this node. The affinity is also met if it selects the pod itself
+    /// and no matching pod has a node yet.
     fn meets_affinity(&self, pod: &Group, node: usize) -> bool {
-        let near: Vec<&PodRule> = pod
+        let affinity_rules: Vec<&PodRule> = pod
             .rules
             .iter()
             .filter(|rule| rule.term_kind == TermKind::Affinity)
             .collect();
-        let is_selected = |other: &Group| near.iter().all(|rule| rule.app == other.app);
+        let is_selected = |other: &Group| affinity_rules.iter().all(|rule| rule.app == other.app);
         let has_domain =
             |rule: &&PodRule, node: usize| self.machines[node].domains[rule.topology].is_some();
         let mut placed = self.placed.iter();
         let is_first = is_selected(pod)
             && !placed.any(|other| {
                 is_selected(&self.groups[other.group])
-                    && near.iter().any(|rule| has_domain(rule, other.node))
+                    && affinity_rules.iter().any(|rule| has_domain(rule, other.node))
             });
-        near.iter().all(|rule| {
+        affinity_rules.iter().all(|rule| {
             has_domain(rule, node)
                 && (is_first || self.pods_in_domain(node, rule.topology).any(is_selected))
         })
     }
 
-    /// What a node costs, the most important first.
+    /// The costs of placing a pod of `group` on `node`. The most important cost comes first.
     fn cost(&self, group: usize, node: usize) -> [i64; 5] {
         let pod = &self.groups[group];
         let mut affinity_score = 0;
-        for (topology, _) in KEYS.iter().enumerate() {
+        for (topology, _) in TOPOLOGY_KEYS.iter().enumerate() {
             for other in self.pods_in_domain(node, topology) {
                 let own_rules = pod.rules.iter().filter(|rule| rule.app == other.app);
                 let other_rules = other.rules.iter().filter(|rule| rule.app == pod.app);
@@ -280,7 +280,7 @@ impl World {
 }
 
 fn node(at: usize, machine: &TestNode) -> (&'static str, Value) {
-    let labels = KEYS.iter().zip(machine.domains);
+    let labels = TOPOLOGY_KEYS.iter().zip(machine.domains);
     let labels =
         labels.filter_map(|(key, domain)| Some(((*key).to_owned(), json!(domain?.to_string()))));
     let mut labels: serde_json::Map<_, _> = labels.collect();
@@ -288,7 +288,7 @@ fn node(at: usize, machine: &TestNode) -> (&'static str, Value) {
         labels.insert("disk".into(), json!("yes"));
     }
     let taint = json!([{"key": "gone", "effect": "NoSchedule"}]);
-    // Memory counts as much as CPU, so the same fraction of it is left free.
+    // Memory is proportional to CPU in both nodes and pods. So `World::cost` only needs to compute the CPU use.
     let memory = (machine.cpu * 10 * 200) << 20;
     let object = json!({"metadata": {"labels": labels}, "spec": {"taints": if machine.is_tainted { taint } else { json!([]) }},
         "status": {"allocatable": {"cpu": machine.cpu.to_string(), "memory": memory.to_string()}}});
@@ -299,8 +299,8 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
     let (mut near, mut apart, mut spread) = ([vec![], vec![]], [vec![], vec![]], vec![]);
     for rule in &group.rules {
         let selector = json!({"matchLabels": {"app": rule.app.to_string()}});
-        let term = json!({"labelSelector": selector, "topologyKey": KEYS[rule.topology]});
-        let constraint = |skew, when| json!({"labelSelector": selector, "topologyKey": KEYS[rule.topology], "maxSkew": skew, "whenUnsatisfiable": when});
+        let term = json!({"labelSelector": selector, "topologyKey": TOPOLOGY_KEYS[rule.topology]});
+        let constraint = |skew, when| json!({"labelSelector": selector, "topologyKey": TOPOLOGY_KEYS[rule.topology], "maxSkew": skew, "whenUnsatisfiable": when});
         match rule.term_kind {
             TermKind::Affinity => near[0].push(term),
             TermKind::AntiAffinity => apart[0].push(term),
@@ -337,7 +337,8 @@ fn pod(group: &Group, owner: usize, at: usize) -> (ObjectKey, Arc<Pod>) {
     )
 }
 
-/// Replays the plan for some groups, and compares each step.
+/// Replays the plan for `groups` in `world`, and checks that each chosen node is feasible. If `is_exact` is true, each
+/// chosen node must also have the lowest cost.
 fn check_plan(
     world: &mut World,
     groups: &[usize],
@@ -376,7 +377,7 @@ fn check_plan(
             let (cost, best) = (world.cost(group, node), world.best_cost(group).unwrap());
             prop_assert!(
                 cost == best || !is_exact,
-                "{:?} costs {:?}, the best {:?}",
+                "{:?} costs {:?}, but the best node costs {:?}",
                 binding,
                 cost,
                 best
@@ -390,14 +391,14 @@ fn check_plan(
             .any(|(key, _)| group_of(key) == group);
         prop_assert!(
             !is_unschedulable || world.best_cost(group).is_none(),
-            "group {} could be placed",
+            "group {} was not placed, although a node is feasible",
             group
         );
     }
     Ok(())
 }
 
-/// Places the groups, half of them at a time. In between some pods go away.
+/// Places the groups in two batches. After each batch, the pods at the positions in `removed` are removed.
 fn run_scenario(
     machines: Vec<TestNode>,
     groups: Vec<Group>,
@@ -417,16 +418,16 @@ fn run_scenario(
         groups,
         placed: Vec::new(),
     };
-    for part in all.chunks(all.len().div_ceil(2)) {
-        let pods = part.iter().flat_map(|&at| {
+    for batch in all.chunks(all.len().div_ceil(2)) {
+        let pods = batch.iter().flat_map(|&at| {
             let group = &world.groups[at];
             (0..group.count).map(move |nth| pod(group, at, nth))
         });
         let pods: BTreeMap<_, _> = pods.collect();
         let pending: Vec<_> = pods.clone().into_iter().collect();
         let mut entropy = StdRng::seed_from_u64(seed);
-        let plan = plan_comparing(compared_min, &cluster, &pending, &mut entropy);
-        check_plan(&mut world, part, &plan, compared_min > 1)?;
+        let plan = plan_with_nodes_min(compared_min, &cluster, &pending, &mut entropy);
+        check_plan(&mut world, batch, &plan, compared_min > 1)?;
         for binding in &plan.bindings {
             cluster.assume(binding.pod.clone(), &pods[&binding.pod], &binding.node);
         }
@@ -443,10 +444,10 @@ fn run_scenario(
     Ok(())
 }
 
-/// Placing the second group's first pod checks one node of the other zone. The third pod must find that zone's other
-/// nodes too.
+/// When the first pod of the second group is placed, the scheduler checks one node in the other zone again. The search
+/// for the third pod must still find the remaining nodes of that zone.
 #[test]
-fn a_zone_is_searched_although_one_of_its_nodes_is_known() {
+fn a_zone_is_searched_even_if_it_already_has_a_candidate() {
     let machine = |rack, zone, cpu| TestNode {
         domains: [None, rack, Some(zone)],
         cpu,
@@ -503,7 +504,7 @@ proptest! {
         run_scenario(machines, groups, &removed, 300, seed)?;
     }
 
-    /// If not all nodes are compared, a pod still gets a node whenever there is one.
+    /// Even if the scheduler compares only a few nodes, a pod gets a node whenever a feasible node exists.
     #[test]
     fn each_pod_gets_a_feasible_node_when_few_nodes_are_compared(
         machines in prop::collection::vec(machine(), 1..13),
