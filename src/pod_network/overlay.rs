@@ -4,7 +4,7 @@
 //! overlay needs only one open UDP port, one device, and one route for each other node. It does not encrypt, and source
 //! addresses can be forged on the open internet, so use `wireguard` between public addresses.
 //!
-//! The pods' IP families are independent of the nodes': IPv4 and IPv6 can each be carried over either.
+//! The pods' IP family may differ from the nodes' family. For example, IPv6 pods can run on nodes that have only IPv4.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -27,7 +27,7 @@ use crate::wiring::index;
 pub const TABLE: &str = "kagero_overlay";
 const NODES: &str = "nodes";
 
-/// Routes to the pods of other machines. If several nodes share a machine, one of them keeps the routes for all.
+/// Routes to the pods of other machines. If several nodes share a machine, only one node manages the routes.
 #[derive(Debug)]
 pub struct Overlay {
     links: Links,
@@ -41,13 +41,13 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// Creates the device, or reuses an earlier process's device and routes. All nodes use the same UDP port.
+    /// Creates the device, or reuses the device and routes that an earlier process left. All nodes use the same UDP port.
     ///
     /// `gateways` and `mtu` are those of the machine's [`PodNetwork`](crate::PodNetwork). Until the first
     /// [`set_peers`](Self::set_peers), no new peer is admitted.
     ///
-    /// `own_ipv6` is the IPv6 address by which the other nodes know this machine. A machine often has several, and
-    /// the others would drop packets from one that they do not know.
+    /// `own_ipv6` is the IPv6 address by which the other nodes know this machine. A machine often has several IPv6
+    /// addresses, and the other nodes would drop packets from an address that they do not know.
     pub fn open(
         gateways: &[IpAddr],
         mtu: u32,
@@ -70,7 +70,7 @@ impl Overlay {
                 .step("create the overlay's device")?;
         }
         let device = index(&mut links, VXLAN_DEVICE)?;
-        // Lets `localhost:NODEPORT` lead to other machines.
+        // `route_localnet` lets a connection to `localhost:NODEPORT` reach pods on other machines.
         links
             .set_up(device, Some(&alias), &[(ROUTE_LOCALNET, 1)])
             .step("switch the overlay on")?;
@@ -88,7 +88,7 @@ impl Overlay {
         overlay.peers = routes
             .filter_map(|route| Some((route.destination, route.tunnel_end?)))
             .collect();
-        overlay.load()?;
+        overlay.load_rules()?;
         Ok(overlay)
     }
 
@@ -101,7 +101,7 @@ impl Overlay {
         if previous == wanted {
             return Ok(());
         }
-        self.load()?; // first block former nodes and admit new ones
+        self.load_rules()?; // first block former nodes and admit new ones
         for range in previous.keys().filter(|range| !wanted.contains_key(range)) {
             self.links
                 .remove_route(&Route::direct(*range, self.device))
@@ -116,14 +116,14 @@ impl Overlay {
         Ok(())
     }
 
-    /// The routes through the device that the kernel has.
+    /// The kernel's routes through the overlay's device.
     fn routes(&mut self) -> Result<Vec<Route>, KernelError> {
-        let mut all = self
+        let mut routes = self
             .links
             .routes_in_families_of(&self.gateways)
             .step("list routes")?;
-        all.retain(|route| route.device == self.device);
-        Ok(all)
+        routes.retain(|route| route.device == self.device);
+        Ok(routes)
     }
 
     fn add_route(&mut self, range: Range, node: IpAddr) -> Result<(), KernelError> {
@@ -136,13 +136,13 @@ impl Overlay {
         self.links.add_route(&route).step("add the route to a node")
     }
 
-    /// Restores the rules after a flush, and the routes after the gateway's address was taken away. The kernel then removes
-    /// the routes of IPv4, and leaves those of IPv6 without a source.
+    /// Restores the rules if another program has flushed them. Also restores the routes if the gateway's address was
+    /// removed. When that address is removed, the kernel deletes the IPv4 routes and clears the IPv6 routes' source.
     pub fn repair(&mut self) -> Result<(), KernelError> {
         for family in kernel::families() {
             let is_loaded = self.nftables.has_chain(family, TABLE, "forward");
             if !is_loaded.step("read nftables")? {
-                self.load()?;
+                self.load_rules()?;
             }
         }
         let routed_ranges = self
@@ -163,14 +163,15 @@ impl Overlay {
         self.links
             .remove(VXLAN_DEVICE)
             .step("remove the overlay's device")?;
-        let deleted = |family| Transaction::new(family, TABLE).delete_table();
+        let delete_table = |family| Transaction::new(family, TABLE).delete_table();
         self.nftables
-            .commit_all(kernel::families().into_iter().map(deleted))
+            .commit_all(kernel::families().into_iter().map(delete_table))
             .step("write nftables")
     }
 
-    /// Writes the table of each family that the kernel has: the device listens in all, whichever the cluster uses.
-    fn load(&mut self) -> Result<(), KernelError> {
+    /// Writes a table for each IP family that the kernel supports. The device listens in all these families, even if
+    /// the cluster uses only one.
+    fn load_rules(&mut self) -> Result<(), KernelError> {
         let tables: Vec<_> = kernel::families()
             .into_iter()
             .map(|family| self.table(family))
@@ -178,8 +179,9 @@ impl Overlay {
         self.nftables.commit_all(tables).step("write nftables")
     }
 
-    /// Only nodes may send to the overlay's port, because it has no authentication and leads directly to the pods. Pods may
-    /// not, although their packets leave with the node's address. Otherwise a pod could impersonate any other pod.
+    /// Builds the table that lets only nodes send to the overlay's port. The port has no authentication and leads
+    /// directly to the pods, so a pod that reached the port could impersonate any other pod. Pods need rules of their
+    /// own, because their packets leave the machine with the node's address.
     fn table(&self, family: IpFamily) -> Transaction {
         const R0: Register = Register(0);
         let to_overlay = to_udp(self.port);
@@ -190,12 +192,12 @@ impl Overlay {
         let drop = [verdict(&Verdict::Drop)];
         let from_non_node = [payload(Part::Source(family), R0), lookup_absent(NODES, R0)];
         let to_node = [payload(Part::Destination(family), R0), lookup(NODES, R0)];
-        // A node may have more addresses than the one that the others know.
+        // A node may have addresses that the other nodes do not know. So pods are blocked for every outside address.
         let to_other_device = [
             meta(Meta::OutputDevice, R0),
             differs(R0, DEVICE_PREFIX.as_bytes()),
         ];
-        let to_outside = [
+        let drop_to_outside = [
             &to_overlay[..],
             &from_pod,
             &to_other_device,
@@ -223,11 +225,11 @@ impl Overlay {
                 "forward",
                 &[&to_overlay[..], &from_pod, &to_node, &drop].concat(),
             )
-            .add_rule("forward", &to_outside);
+            .add_rule("forward", &drop_to_outside);
         let Some(own_ipv6) = self.own_ipv6.filter(|_| family == IpFamily::V6) else {
             return table;
         };
-        // Other nodes block their pods' packets only to this machine's known address, so drop those to any other.
+        // Other nodes block their pods' packets only if these go to `own_ipv6`. So drop packets to any other address.
         let to_other_address = [
             payload(Part::Destination(family), R0),
             differs(R0, &own_ipv6.octets()),

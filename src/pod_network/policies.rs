@@ -2,12 +2,12 @@
 //!
 //! ```nft
 //! table ip kagero_policies {
-//!   map from     { type ipv4_addr : verdict }    # 10.42.1.2 : jump rules-1, for pods whose own connections are limited
-//!   map to       { type ipv4_addr : verdict }    # the same for connections to a pod
+//!   map from     { type ipv4_addr : verdict }    # 10.42.1.2 : jump from-1, for pods whose outgoing connections are limited
+//!   map to       { type ipv4_addr : verdict }    # 10.42.1.2 : jump to-1, for pods whose incoming connections are limited
 //!   set known    { type ipv4_addr }              # pods of this machine whose rules are loaded
 //!   set itself   { type ipv4_addr . ipv4_addr }  # a pod always reaches itself, through a Service too
 //!   set peers-1  { type ipv4_addr }
-//!   chain rules-1 { ip saddr @peers-1 meta l4proto tcp th dport 5432 return; …; drop }
+//!   chain to-1 { ip saddr @peers-1 meta l4proto tcp th dport 5432 return; …; drop }
 //!   chain forward { type filter hook forward priority -10
 //!                   ct state established,related accept
 //!                   ip saddr . ip daddr @itself accept
@@ -17,8 +17,8 @@
 //! ```
 //!
 //! Connections are filtered after Service addresses are translated, so rules see pod addresses. A new pod has no
-//! connectivity until its rules are loaded, so it is never unprotected. Without any policy there is no table. Traffic between
-//! a node and its own pods, including DNS, is always allowed, because it does not pass the forward hook.
+//! connectivity until its rules are loaded, so the pod is never unprotected. If no policy exists, there is no table.
+//! Traffic between a node and its own pods, including DNS, does not pass the forward hook and is always allowed.
 //!
 //! IPv6 has the same table in the family `ip6`. Link-local addresses need no rule: no two pods share a link.
 
@@ -38,11 +38,12 @@ use crate::netlink::expression::{
 use crate::netlink::nftables::{Element, Field, Hook, Nftables, Point, Transaction, Value, Values};
 
 pub const TABLE: &str = "kagero_policies";
-const FROM: &str = "from";
-const TO: &str = "to";
-const KNOWN: &str = "known";
+const EGRESS_MAP: &str = "from";
+const INGRESS_MAP: &str = "to";
+const KNOWN_PODS_SET: &str = "known";
+/// The set of address pairs that matches a pod's connections to itself ("hairpin" connections).
 const HAIRPIN_SET: &str = "itself";
-/// The chain that is written last.
+/// The chain that is written last. If this chain exists, the table counts as loaded.
 const LAST_CHAIN: &str = "forward";
 
 const R0: Register = Register(0);
@@ -86,24 +87,27 @@ pub enum Peers {
 pub struct Ports {
     /// TCP, UDP or SCTP.
     pub protocol: Protocol,
-    /// The lowest.
+    /// The lowest port.
     pub first: u16,
-    /// The highest.
+    /// The highest port.
     pub last: u16,
 }
 
-/// The policies of one machine's pods in one family. If several nodes share it, one of them keeps those of all.
+/// The policies of one machine's pods in one IP family. If several nodes share the machine, one node manages the
+/// policies for the pods of all these nodes.
 #[derive(Debug)]
 pub struct Policies {
     family: IpFamily,
     nftables: Nftables,
     /// The rules that this process has written; `None` if it has written no table.
     pods: Option<BTreeMap<IpAddr, PodPolicy>>,
+    /// The nftables generation at the last check. The kernel increases this number at every change of any rule.
     generation: u32,
 }
 
 impl Policies {
-    /// Opens the calling thread's namespace. What an earlier process wrote stays until the first [`replace`](Self::replace).
+    /// Opens nftables in the calling thread's network namespace. The rules of an earlier process stay until the first
+    /// [`replace`](Self::replace).
     pub fn open(family: IpFamily) -> Result<Self, KernelError> {
         Ok(Self {
             family,
@@ -127,12 +131,12 @@ impl Policies {
     /// Removes all rules, so that every pod may do everything.
     pub fn clear(&mut self) -> Result<(), KernelError> {
         self.pods = None;
-        let deleted = Transaction::new(self.family, TABLE).delete_table();
-        let written = self.nftables.commit(deleted);
+        let deletion = Transaction::new(self.family, TABLE).delete_table();
+        let written = self.nftables.commit(deletion);
         written.step("remove NetworkPolicies from nftables")
     }
 
-    /// Loads the rules again if another program has flushed them. Returns true if so.
+    /// Loads the rules again if another program has flushed them. Returns true if the rules were loaded again.
     pub fn repair(&mut self) -> Result<bool, KernelError> {
         let Some(pods) = self.pods.take() else {
             return Ok(false);
@@ -184,33 +188,33 @@ impl<'a, T: Ord> NameRegistry<'a, T> {
     }
 }
 
-/// The whole table.
+/// Builds the transaction that writes the whole table.
 fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
-    let (mut sets, mut from_chains, mut to_chains) = (
+    let (mut sets, mut egress_chains, mut ingress_chains) = (
         NameRegistry::new("peers"),
         NameRegistry::new("from"),
         NameRegistry::new("to"),
     );
-    let (mut from, mut to) = (Vec::new(), Vec::new());
+    let (mut egress_jumps, mut ingress_jumps) = (Vec::new(), Vec::new());
     let jump = |address: IpAddr, chain: String| -> Element {
         (octets(address), Value::Verdict(Verdict::Jump(chain)))
     };
     for (address, policy) in pods.iter().filter(|(pod, _)| family.has(**pod)) {
         let egress = policy.egress.as_ref();
-        from.extend(egress.map(|rules| jump(*address, from_chains.name(rules))));
+        egress_jumps.extend(egress.map(|rules| jump(*address, egress_chains.name(rules))));
         let ingress = policy.ingress.as_ref();
-        to.extend(ingress.map(|rules| jump(*address, to_chains.name(rules))));
+        ingress_jumps.extend(ingress.map(|rules| jump(*address, ingress_chains.name(rules))));
     }
 
     let mut table = Transaction::new(family, TABLE)
         .recreate_table()
-        .add_set(KNOWN, &[Field::Address], Values::None)
-        .add_elements(KNOWN, &elements(family, pods.keys(), address_element))
+        .add_set(KNOWN_PODS_SET, &[Field::Address], Values::None)
+        .add_elements(KNOWN_PODS_SET, &elements(family, pods.keys(), address_element))
         .add_set(HAIRPIN_SET, &[Field::Address, Field::Address], Values::None)
         .add_elements(HAIRPIN_SET, &elements(family, pods.keys(), hairpin_element));
     for (chains, peer) in [
-        (&from_chains, Part::Destination(family)),
-        (&to_chains, Part::Source(family)),
+        (&egress_chains, Part::Destination(family)),
+        (&ingress_chains, Part::Source(family)),
     ] {
         for (rules, chain) in &chains.names {
             for allowed in *rules {
@@ -233,14 +237,14 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
         }
     }
     table = table
-        .add_set(FROM, &[Field::Address], Values::Verdicts)
-        .add_elements(FROM, &from)
-        .add_set(TO, &[Field::Address], Values::Verdicts)
-        .add_elements(TO, &to);
-    add_forward(table)
+        .add_set(EGRESS_MAP, &[Field::Address], Values::Verdicts)
+        .add_elements(EGRESS_MAP, &egress_jumps)
+        .add_set(INGRESS_MAP, &[Field::Address], Values::Verdicts)
+        .add_elements(INGRESS_MAP, &ingress_jumps);
+    add_forward_chains(table)
 }
 
-fn add_forward(table: Transaction) -> Transaction {
+fn add_forward_chains(table: Transaction) -> Transaction {
     let family = table.family();
     let hook = Hook {
         kind: "filter",
@@ -252,13 +256,13 @@ fn add_forward(table: Transaction) -> Transaction {
             meta(device, R0),
             equal(R0, POD_DEVICE_PREFIX.as_bytes()),
             payload(part, R0),
-            lookup_absent(KNOWN, R0),
+            lookup_absent(KNOWN_PODS_SET, R0),
             verdict(&Verdict::Drop),
         ]
     };
     let accept = [lookup(HAIRPIN_SET, R0), verdict(&Verdict::Accept)];
     let to_itself = [both_addresses(family, R0), accept].concat();
-    let new = [
+    let jump_if_new = [
         &is_new(R0)[..],
         &[verdict(&Verdict::Jump("new".to_owned()))],
     ]
@@ -276,14 +280,14 @@ fn add_forward(table: Transaction) -> Transaction {
         )
         .add_rule(
             "new",
-            &[payload(Part::Source(family), R0), verdict_map(FROM, R0)],
+            &[payload(Part::Source(family), R0), verdict_map(EGRESS_MAP, R0)],
         )
         .add_rule(
             "new",
-            &[payload(Part::Destination(family), R0), verdict_map(TO, R0)],
+            &[payload(Part::Destination(family), R0), verdict_map(INGRESS_MAP, R0)],
         )
         .add_chain(LAST_CHAIN, Some(hook))
-        .add_rule(LAST_CHAIN, &new)
+        .add_rule(LAST_CHAIN, &jump_if_new)
 }
 
 /// The rules that allow these connections: one for each range of addresses and of ports.
@@ -303,7 +307,7 @@ fn rules_of(
         Peers::All => vec![Vec::new()],
         Peers::Pods(pods) => vec![vec![payload(peer, R0), lookup(&sets[&**pods], R0)]],
         Peers::Block { range, .. } if range.family() != family => Vec::new(),
-        // One rule cannot name all exceptions: with more than 128 expressions, the kernel refuses the whole table.
+        // One rule cannot list all exceptions: if a rule has over 128 expressions, the kernel refuses the whole table.
         Peers::Block { range, except } => subtract_ranges(*range, except)
             .into_iter()
             .map(match_addresses)

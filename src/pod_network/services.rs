@@ -13,9 +13,10 @@
 //! }
 //! ```
 //!
-//! There is one chain for each *number* of slots, not one for each Service. So adding an endpoint changes one or two
-//! elements even with 10,000 Services, where kube-proxy can take minutes (kubernetes#139513). A Service without endpoints
-//! has no elements, and the chain `nobody` refuses its connections at once.
+//! A *slot* is a numbered entry in the map `endpoints`. For each connection, a chain picks one of the Service's slots.
+//! There is one chain for each *number* of slots, not one for each Service. So adding an endpoint changes only one or
+//! two map elements, even with 10,000 Services. At that size, kube-proxy can take minutes (kubernetes#139513). A Service
+//! without endpoints has no elements, and the chain `nobody` refuses its connections at once.
 //!
 //! IPv6 has the same table in the family `ip6`.
 
@@ -45,8 +46,9 @@ const SERVICES: &str = "services";
 const ENDPOINTS: &str = "endpoints";
 const NODE_PORTS: &str = "node_ports";
 const NODE_ENDPOINTS: &str = "node_endpoints";
-/// The device for the route to IPv6 Services, because an IPv6 route to loopback rejects all packets. It is a veth, which
-/// every machine with pods supports. No packet passes through it, because each is translated or refused earlier.
+/// The device for the route to IPv6 Services. Loopback cannot be used, because an IPv6 route to loopback rejects all
+/// packets. The device is a veth, which every machine with pods supports. No packet passes through the device, because
+/// the rules translate or refuse each packet earlier.
 pub const DEVICE: &str = "kgs0";
 const DEVICE_PEER: &str = "kgs1";
 
@@ -55,7 +57,7 @@ const DEVICE_PEER: &str = "kgs1";
 pub struct Backends {
     /// The pods to choose from; with a traffic policy `Local`, only this node's. If empty, connections are refused.
     pub endpoints: BTreeSet<Endpoint>,
-    /// `sessionAffinity: ClientIP`. A client stays with its endpoint as long as that exists, there is no time-out.
+    /// True for `sessionAffinity: ClientIP`. A client keeps its endpoint as long as the endpoint exists, without a timeout.
     pub sticky: bool,
 }
 
@@ -66,10 +68,10 @@ struct Row {
     sticky: bool,
 }
 
-/// The Services of one machine in one family. If several nodes share it, one of them serves for all.
+/// The Services of one machine in one IP family. If several nodes share the machine, only one node manages Services.
 ///
-/// A [`Binding`] with an address is a ClusterIP, an external IP or a load balancer's; without one it is a port on all
-/// addresses of the machine. Addresses and endpoints of the other family are left out.
+/// A [`Binding`] with an address is a ClusterIP, an external IP or a load balancer's address. A `Binding` without an
+/// address is a port on all addresses of the machine. Addresses and endpoints of the other family are ignored.
 #[derive(Debug)]
 pub struct Services {
     links: Links,
@@ -79,12 +81,13 @@ pub struct Services {
     conntrack: Conntrack,
     range: Range,
     rows: BTreeMap<Binding, Row>,
-    /// The nftables generation when the table was last seen; `None` until the first [`replace`](Self::replace).
+    /// The nftables generation (the kernel's counter of rule changes) when the table was last checked. `None` until the
+    /// first [`replace`](Self::replace).
     generation: Option<u32>,
 }
 
 impl Services {
-    /// Opens the calling thread's namespace for Services with addresses of `range` (`--service-cidr`).
+    /// Opens the calling thread's network namespace. `range` is the range of ClusterIPs (`--service-cidr`).
     ///
     /// An earlier process's rules stay until the first [`replace`](Self::replace). Programs on the host connect to Services
     /// from `gateway`, the node's address in its pod range, because pods on all nodes can reply to that address.
@@ -93,7 +96,7 @@ impl Services {
         check_no_overlap(&mut links, range)?;
         let device = match range.family() {
             IpFamily::V4 => LOOPBACK_INDEX,
-            IpFamily::V6 => ipv6_device(&mut links)?,
+            IpFamily::V6 => ensure_ipv6_device(&mut links)?,
         };
         let route = Route {
             source: Some(gateway),
@@ -130,13 +133,13 @@ impl Services {
         }
         self.rows = changes
             .iter()
-            .filter_map(|(binding, backends)| Some((*binding, self.row(*binding, backends)?)))
+            .filter_map(|(binding, backends)| Some((*binding, self.desired_row(*binding, backends)?)))
             .collect();
         self.load()?;
         self.delete_stale_flows(|_| true)
     }
 
-    /// Changes some Services; those without endpoints are served no longer. Only differences are written.
+    /// Changes the given Services, and removes the ones that have no endpoints. Only differences are written.
     ///
     /// The first call after [`open`](Self::open) must be [`replace`](Self::replace).
     pub fn update(&mut self, changes: &BTreeMap<Binding, Backends>) -> Result<(), KernelError> {
@@ -144,28 +147,28 @@ impl Services {
             self.generation.is_some(),
             "`replace` must be called before `update`"
         );
-        let mut written = BTreeMap::new();
+        let mut changed_rows = BTreeMap::new();
         let mut difference = Difference::default();
         for (binding, backends) in changes {
             let previous = self.rows.get(binding);
-            let row = self.row(*binding, backends);
+            let row = self.desired_row(*binding, backends);
             if previous != row.as_ref() {
                 let address_kind = self.address_kind(*binding);
-                difference.change((*binding, address_kind), previous, row.as_ref());
-                written.insert(*binding, row);
+                difference.record_change((*binding, address_kind), previous, row.as_ref());
+                changed_rows.insert(*binding, row);
             }
         }
-        if written.is_empty() {
+        if changed_rows.is_empty() {
             return Ok(());
         }
         let committed = self
             .nftables
             .commit(difference.into_transaction(self.range.family()));
-        let is_udp = written
+        let has_udp_change = changed_rows
             .keys()
             .any(|binding| binding.protocol == Protocol::Udp);
-        let bindings: BTreeSet<_> = written.keys().copied().collect();
-        for (binding, row) in written {
+        let bindings: BTreeSet<_> = changed_rows.keys().copied().collect();
+        for (binding, row) in changed_rows {
             match row {
                 Some(row) => self.rows.insert(binding, row),
                 None => self.rows.remove(&binding),
@@ -173,10 +176,10 @@ impl Services {
         }
         if let Err(error) = committed {
             // Most likely another program flushed or changed the rules, so all of them must be written again.
-            tracing::info!(%error, "the table of Services is written anew");
+            tracing::info!(%error, "updating the nftables table of Services failed; rewriting it");
             self.load()?;
         }
-        if is_udp {
+        if has_udp_change {
             self.delete_stale_flows(|binding| bindings.contains(binding))
         } else {
             Ok(())
@@ -184,8 +187,8 @@ impl Services {
     }
 
     /// Reloads the table if another program has flushed it, and returns true in that case. Also restores the route to
-    /// Services, which the kernel removes together with the gateway's address. This is cheap if no rule has changed, so
-    /// call it every two seconds.
+    /// Services, which the kernel deletes when the gateway's address is removed. Call this method every two seconds: it
+    /// is cheap if no rule has changed.
     pub fn repair(&mut self) -> Result<bool, KernelError> {
         self.links
             .add_route(&self.route)
@@ -223,7 +226,7 @@ impl Services {
     }
 
     /// The desired state of a Service port; `None` if it has no endpoints in this family.
-    fn row(&self, binding: Binding, backends: &Backends) -> Option<Row> {
+    fn desired_row(&self, binding: Binding, backends: &Backends) -> Option<Row> {
         let family = self.range.family();
         if binding.address.is_some_and(|address| !family.has(address)) {
             return None;
@@ -232,7 +235,7 @@ impl Services {
         in_family
             .endpoints
             .retain(|(address, _)| family.has(*address));
-        row(self.rows.get(&binding), &in_family)
+        build_row(self.rows.get(&binding), &in_family)
     }
 
     fn address_kind(&self, binding: Binding) -> AddressKind {
@@ -245,12 +248,12 @@ impl Services {
 
     /// Replaces the whole table.
     fn load(&mut self) -> Result<(), KernelError> {
-        let mut all = Difference::default();
+        let mut difference = Difference::default();
         for (binding, row) in &self.rows {
-            all.change((*binding, self.address_kind(*binding)), None, Some(row));
+            difference.record_change((*binding, self.address_kind(*binding)), None, Some(row));
         }
         self.nftables
-            .commit(all.added_to(base_table(self.range)))
+            .commit(difference.append_additions_to(base_table(self.range)))
             .step("write Services to nftables")?;
         self.generation = Some(self.nftables.generation().step("read nftables")?);
         Ok(())
@@ -298,7 +301,7 @@ impl Services {
 }
 
 /// Creates [`DEVICE`] if it is missing. Returns its index.
-fn ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
+fn ensure_ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
     if links
         .find(DEVICE)
         .step("look for the device of Services")?
@@ -327,7 +330,7 @@ fn ipv6_device(links: &mut Links) -> Result<u32, KernelError> {
     index(links, DEVICE)
 }
 
-fn row(previous: Option<&Row>, backends: &Backends) -> Option<Row> {
+fn build_row(previous: Option<&Row>, backends: &Backends) -> Option<Row> {
     let previous = previous
         .filter(|row| !row.sticky)
         .map_or(&[][..], |row| &row.slots);
@@ -342,7 +345,7 @@ fn row(previous: Option<&Row>, backends: &Backends) -> Option<Row> {
     })
 }
 
-/// Elements to delete and to add, by map.
+/// The elements to delete and to add, keyed by the name of their nftables map.
 #[derive(Debug, Default)]
 struct Difference {
     deleted: BTreeMap<&'static str, Vec<Element>>,
@@ -350,7 +353,7 @@ struct Difference {
 }
 
 impl Difference {
-    fn change(
+    fn record_change(
         &mut self,
         binding: (Binding, AddressKind),
         previous: Option<&Row>,
@@ -369,18 +372,18 @@ impl Difference {
         }
     }
 
-    /// Deletions come first: an element whose value changes is deleted and added.
+    /// Deletions come first, because changing an element's value means deleting the element and adding it again.
     fn into_transaction(self, family: IpFamily) -> Transaction {
         let start = Transaction::new(family, TABLE);
-        let deleted = self.deleted.iter().fold(start, |all, (map, elements)| {
-            all.delete_elements(map, elements)
+        let with_deletions = self.deleted.iter().fold(start, |transaction, (map, elements)| {
+            transaction.delete_elements(map, elements)
         });
-        self.added_to(deleted)
+        self.append_additions_to(with_deletions)
     }
 
-    fn added_to(&self, transaction: Transaction) -> Transaction {
-        self.added.iter().fold(transaction, |all, (map, elements)| {
-            all.add_elements(map, elements)
+    fn append_additions_to(&self, transaction: Transaction) -> Transaction {
+        self.added.iter().fold(transaction, |transaction, (map, elements)| {
+            transaction.add_elements(map, elements)
         })
     }
 }
@@ -397,15 +400,15 @@ fn elements(
         (SERVICES, ENDPOINTS)
     };
     let chain = chain_name(row.slots.len(), row.sticky, address_kind);
-    let mut all = vec![(
+    let mut elements = vec![(
         services,
         (key.clone(), Value::Verdict(Verdict::Goto(chain))),
     )];
-    all.extend(row.slots.iter().enumerate().map(|(slot, (address, port))| {
+    elements.extend(row.slots.iter().enumerate().map(|(slot, (address, port))| {
         let key = [&key[..], &(slot as u32).to_ne_bytes()].concat();
         (endpoints, (key, destination(*address, *port)))
     }));
-    all
+    elements
 }
 
 #[cfg(test)]
@@ -428,10 +431,10 @@ mod tests {
                 .collect(),
             sticky: false,
         };
-        let previous = row(None, &backends(previous));
-        let wanted = row(previous.as_ref(), &backends(wanted));
+        let previous = build_row(None, &backends(previous));
+        let wanted = build_row(previous.as_ref(), &backends(wanted));
         let mut difference = Difference::default();
-        difference.change(
+        difference.record_change(
             (WEB, AddressKind::Inside),
             previous.as_ref(),
             wanted.as_ref(),

@@ -1,4 +1,6 @@
-//! Assigns the endpoints of a Service to slots. For each connection the kernel picks a random slot and uses its endpoint.
+//! Assigns the endpoints of a Service to numbered slots. For each connection the kernel picks a slot and uses the
+//! endpoint in that slot. The pick is random, except for *sticky* Services (session affinity): there the client's
+//! address decides.
 //!
 //! This module does no I/O and does not check health: the caller passes only ready endpoints.
 
@@ -10,11 +12,12 @@ use crate::address::bits;
 /// A pod's address and port.
 pub type Endpoint = (IpAddr, u16);
 
-/// Up to this number of endpoints, each endpoint has one slot. With more, or for sticky clients, each has several.
+/// Up to this number of endpoints, each endpoint has exactly one slot. In a larger or sticky Service, each endpoint has
+/// several slots.
 pub const EXACT_MAX: usize = 8;
 /// The maximum number of slots of a Service. Endpoints beyond this number get no connections.
 pub const SLOTS_MAX: usize = 1024;
-/// The minimum number of slots with session affinity. With 3 endpoints, each gets 21 ± 4 of the 64.
+/// The minimum number of slots with session affinity. With 3 endpoints, each endpoint gets 21 ± 4 of the 64 slots.
 pub const STICKY_MIN: usize = 64;
 /// The number of slots per endpoint, unless [`SLOTS_MAX`] limits it.
 const SLOTS_PER_ENDPOINT: usize = 4;
@@ -32,7 +35,8 @@ pub fn slots_for(endpoints: usize, sticky: bool) -> usize {
     }
 }
 
-/// Fills slots evenly: two endpoints differ by one slot at most. As few as possible of the earlier slots change.
+/// Fills slots evenly: the slot counts of any two endpoints differ by at most one. Changes as few slots of `previous`
+/// as possible.
 pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
     let endpoints: Vec<_> = endpoints.iter().take(SLOTS_MAX).copied().collect();
     let count = slots_for(endpoints.len(), false);
@@ -40,26 +44,26 @@ pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec
         return Vec::new();
     }
     let (min_slots, mut extra_slots) = (count / endpoints.len(), count % endpoints.len());
-    let mut kept = vec![0; endpoints.len()];
-    let keep = |slot: usize| {
+    let mut kept_counts = vec![0; endpoints.len()];
+    let keep_previous_endpoint = |slot: usize| {
         let index = endpoints.binary_search(previous.get(slot)?).ok()?;
-        let has_room = if kept[index] < min_slots {
+        let has_room = if kept_counts[index] < min_slots {
             true
         } else {
-            let is_extra = kept[index] == min_slots && extra_slots > 0;
+            let is_extra = kept_counts[index] == min_slots && extra_slots > 0;
             extra_slots -= usize::from(is_extra);
             is_extra
         };
-        kept[index] += usize::from(has_room);
+        kept_counts[index] += usize::from(has_room);
         has_room.then(|| endpoints[index])
     };
-    let mut slots: Vec<_> = (0..count).map(keep).collect();
+    let mut slots: Vec<_> = (0..count).map(keep_previous_endpoint).collect();
     let missing = (0..endpoints.len()).flat_map(|index| {
-        let lacking = min_slots.saturating_sub(kept[index]);
-        std::iter::repeat_n(endpoints[index], lacking)
+        let missing_count = min_slots.saturating_sub(kept_counts[index]);
+        std::iter::repeat_n(endpoints[index], missing_count)
     });
     let surplus = (0..endpoints.len())
-        .filter(|index| kept[*index] <= min_slots)
+        .filter(|index| kept_counts[*index] <= min_slots)
         .map(|index| endpoints[index]);
     let mut fillers = missing.chain(surplus);
     for slot in slots.iter_mut().filter(|slot| slot.is_none()) {
@@ -71,28 +75,29 @@ pub fn fill_evenly(previous: &[Endpoint], endpoints: &BTreeSet<Endpoint>) -> Vec
         .collect()
 }
 
-/// Fills slots by rendezvous hashing. All nodes get the same result, and removing an endpoint moves only its clients.
+/// Fills slots by rendezvous hashing: each slot gets the endpoint with the highest [`weight`]. All nodes get the same
+/// result, and removing an endpoint moves only that endpoint's clients.
 pub fn fill_sticky(endpoints: &BTreeSet<Endpoint>) -> Vec<Endpoint> {
     let endpoints: Vec<_> = endpoints.iter().take(SLOTS_MAX).copied().collect();
-    let best = |slot: usize| {
+    let heaviest_endpoint = |slot: usize| {
         endpoints
             .iter()
             .copied()
             .max_by_key(|endpoint| weight(slot, *endpoint))
     };
     (0..slots_for(endpoints.len(), true))
-        .filter_map(best)
+        .filter_map(heaviest_endpoint)
         .collect()
 }
 
-/// An endpoint's weight in a slot: its bits, well mixed (the finalizer of SplitMix64).
+/// An endpoint's weight in a slot: a hash of address, port and slot number, mixed with the finalizer of SplitMix64.
 fn weight(slot: usize, (address, port): Endpoint) -> u64 {
     let mix = |bits: u64| {
         let bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^ bits >> 31
     };
-    // `mix(0)` is 0, so only the lowest part counts for an IPv4 address.
+    // For an IPv4 address `high` and `middle` are 0. `mix(0)` is 0 too, so only `low` affects the result.
     let [high, middle, low] = [96, 48, 0].map(|shift| (bits(address) >> shift) as u64);
     let endpoint = mix(mix(high) ^ middle) ^ (low << 16 | u64::from(port));
     mix(mix(endpoint.wrapping_add(0x9e37_79b9_7f4a_7c15)) ^ slot as u64)
@@ -150,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn few_slots_change_with_one_endpoint() {
+    fn removing_an_endpoint_changes_only_its_own_slots() {
         let before = fill_evenly(&[], &endpoints(1..101));
         let after = fill_evenly(&before, &endpoints(2..101));
         let changed = before
@@ -163,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn sticky_clients_move_only_with_their_endpoint() {
+    fn sticky_clients_move_only_if_their_endpoint_is_removed() {
         let before = fill_sticky(&endpoints(1..5));
         let after = fill_sticky(&endpoints([1, 2, 4]));
         for (before, after) in before.iter().zip(&after) {

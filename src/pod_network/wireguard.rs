@@ -1,7 +1,7 @@
 //! The encrypted tunnel to pods on other machines: the kernel's WireGuard, set up by generic netlink (linux/wireguard.h).
 //!
-//! A machine has one device and one key. The private key is only in the kernel and in the memory of the machine's nodes, so a
-//! machine that starts again has a new one.
+//! A machine has one device and one key pair. The private key exists only in the kernel and in the memory of the
+//! machine's nodes, so a machine gets a new key when it reboots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -17,12 +17,13 @@ use crate::links::{Links, ROUTE_LOCALNET};
 use crate::netlink::{Attributes, Family, Message, Socket, body_and_attributes, flags};
 use crate::wiring::index;
 
-/// WireGuard's maximum extra overhead compared with the overlay: 80 bytes over IPv6, against 36 over IPv4.
+/// WireGuard needs up to this many more header bytes than the overlay: 80 bytes over IPv6, while the overlay needs 36
+/// over IPv4.
 const EXTRA_BYTES: u32 = 44;
 /// The kernel switches IPv6 off on a device with a smaller MTU.
 const MTU_MIN: u32 = 1280;
 /// The length of `struct genlmsghdr`.
-const BODY_BYTES: usize = 4;
+const HEADER_BYTES: usize = 4;
 
 /// Commands and attributes of a device (`WG_CMD_…`, `WGDEVICE_A_…`).
 mod device {
@@ -50,7 +51,7 @@ mod peer {
 
 /// A machine's public key (Curve25519).
 pub type PublicKey = [u8; 32];
-/// The other machines by their keys: the address of each, and the ranges of its pods.
+/// The other machines, keyed by public key. Each value is the machine's address and its pod ranges.
 pub type KeyedPeers = BTreeMap<PublicKey, (IpAddr, Vec<Range>)>;
 
 /// This machine's keys.
@@ -68,10 +69,10 @@ impl std::fmt::Debug for WireGuardKey {
 }
 
 impl WireGuardKey {
-    /// Reads the keys from the machine's device. The first call makes them and the device, which stays switched off until
-    /// it has a peer. `None` if the kernel has no WireGuard.
+    /// Reads the keys from the machine's WireGuard device. The first call creates the keys and the device. The device
+    /// stays down until it has a peer. Returns `None` if the kernel has no WireGuard.
     pub fn of_machine() -> io::Result<Option<Self>> {
-        // Two nodes of one machine must not both make a key.
+        // The lock keeps two nodes of one machine from both creating a key.
         let namespace = File::open("/proc/thread-self/ns/net")?;
         namespace.lock()?;
         match Links::open()?.create_wireguard(WIREGUARD_DEVICE) {
@@ -88,7 +89,8 @@ impl WireGuardKey {
         Ok(Some(settings.key()?.ok_or(Errno::NOKEY)?))
     }
 
-    /// Removes the machine's device and keys if they were never used: for a node that is removed before it had a network.
+    /// Removes the machine's device and keys if they were never used. This cleans up after a node that is removed before
+    /// its network was set up.
     pub fn remove_unused() -> io::Result<()> {
         let mut links = Links::open()?;
         if links
@@ -103,13 +105,13 @@ impl WireGuardKey {
     }
 }
 
-/// The device while it is in use.
+/// The WireGuard device while it is in use.
 #[derive(Debug)]
 pub struct WireGuard {
     settings: Settings,
     /// The device's index.
     pub device: u32,
-    /// The peers that the kernel has; `None` for those of an earlier process.
+    /// The peers that the kernel has. The value is `None` if an earlier process added the peer.
     peers: BTreeMap<PublicKey, Option<(IpAddr, Vec<Range>)>>,
     port: u16,
 }
@@ -134,7 +136,7 @@ impl WireGuard {
         links
             .set_mtu(device, mtu(pods_mtu))
             .step("set WireGuard's MTU")?;
-        // Lets `localhost:NODEPORT` lead to other machines.
+        // `route_localnet` lets a connection to `localhost:NODEPORT` reach pods on other machines.
         let brought_up = links.set_up(device, Some("kagero"), &[(ROUTE_LOCALNET, 1)]);
         brought_up.step("listen at WireGuard's UDP port")?;
         let previous_peers = settings.peers().step("list WireGuard's peers")?;
@@ -209,7 +211,7 @@ fn socket_address(address: IpAddr, port: u16) -> Vec<u8> {
 struct Settings {
     socket: Socket,
     /// WireGuard's generic netlink family id, which the kernel assigns when it loads the module.
-    kind: u16,
+    family_id: u16,
 }
 
 impl Settings {
@@ -223,33 +225,33 @@ impl Settings {
         let responses = socket.query(&Message::new(
             CONTROLLER,
             flags::ACK,
-            &body(GET_FAMILY),
+            &generic_header(GET_FAMILY),
             &name,
         ))?;
-        let kind = responses.first().and_then(|response| {
-            let id = body_and_attributes(response, BODY_BYTES).1.get(FAMILY_ID)?;
+        let family_id = responses.first().and_then(|response| {
+            let id = body_and_attributes(response, HEADER_BYTES).1.get(FAMILY_ID)?;
             Some(u16::from_ne_bytes(id.try_into().ok()?))
         });
-        let kind = kind.ok_or(Errno::NOENT)?;
-        Ok(Self { socket, kind })
+        let family_id = family_id.ok_or(Errno::NOENT)?;
+        Ok(Self { socket, family_id })
     }
 
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
         let attributes = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
-        let message = Message::new(self.kind, flags::ACK, &body(device::SET), &attributes);
+        let message = Message::new(self.family_id, flags::ACK, &generic_header(device::SET), &attributes);
         self.socket.perform(&[message]).map_err(|error| error.errno)
     }
 
-    /// All settings. The first answer has the keys; many peers take several answers.
+    /// Reads all settings. The first response has the keys. A long list of peers is spread over several responses.
     fn get(&mut self) -> Result<Vec<Vec<u8>>, Errno> {
         let name = Attributes::new().text(device::NAME, WIREGUARD_DEVICE);
-        let request = Message::new(self.kind, flags::DUMP, &body(device::GET), &name);
+        let request = Message::new(self.family_id, flags::DUMP, &generic_header(device::GET), &name);
         self.socket.query(&request)
     }
 
     fn key(&mut self) -> Result<Option<WireGuardKey>, Errno> {
         Ok(self.get()?.first().and_then(|response| {
-            let attributes = body_and_attributes(response, BODY_BYTES).1;
+            let attributes = body_and_attributes(response, HEADER_BYTES).1;
             Some(WireGuardKey {
                 private: attributes.get(device::PRIVATE_KEY)?.try_into().ok()?,
                 public: attributes.get(device::PUBLIC_KEY)?.try_into().ok()?,
@@ -261,7 +263,7 @@ impl Settings {
         let responses = self.get()?;
         let lists = responses
             .iter()
-            .map(|response| body_and_attributes(response, BODY_BYTES).1);
+            .map(|response| body_and_attributes(response, HEADER_BYTES).1);
         let peers = lists.flat_map(|attributes| attributes.inner(device::PEERS).iter());
         let keys =
             peers.filter_map(|(_, peer)| body_and_attributes(peer, 0).1.get(peer::PUBLIC_KEY));
@@ -270,6 +272,6 @@ impl Settings {
 }
 
 /// `struct genlmsghdr`, of version 1.
-const fn body(command: u8) -> [u8; BODY_BYTES] {
+const fn generic_header(command: u8) -> [u8; HEADER_BYTES] {
     [command, 1, 0, 0]
 }

@@ -1,9 +1,10 @@
 //! Connects one pod to the host with a veth, and sets addresses and routes at both ends.
 //!
 //! There is no bridge. The host has a route to each pod address, so a connection between two pods of a node passes the
-//! same rules as any other. The host's end identifies the pod: its name contains the address, and its alias the node and pod.
+//! same rules as any other connection. The host's end of the veth identifies the pod: the device's name contains the
+//! pod's address, and the device's alias names the node and the pod.
 //!
-//! A pod is identified by its first address here, see [`Ranges`].
+//! A dual-stack pod has two addresses. This module identifies a pod by the first address, see [`Ranges`].
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,7 +23,7 @@ use crate::namespace::Namespace;
 
 /// The pod's own device.
 const POD_INTERFACE: &str = "eth0";
-/// Longer packets on a node's own network do not get through every cloud's gateways.
+/// The largest MTU assumed for the network between nodes (the underlay). Some clouds' gateways drop longer packets.
 const UNDERLAY_MTU_MAX: u32 = 1500;
 /// The packet size that every IPv4 host must accept (RFC 791).
 const IPV4_MTU_MIN: u32 = 576;
@@ -36,7 +37,7 @@ const GATEWAY_LINK_ADDRESS: LinkAddress = [0x0a, 0x58, 0, 0, 0, 1];
 pub struct Wiring {
     /// The node's name, which is written into each device's alias.
     pub node: String,
-    /// The addresses of its pods.
+    /// The address ranges of the node's pods.
     pub ranges: Ranges,
     /// The node's own network namespace.
     pub host: Namespace,
@@ -45,7 +46,7 @@ pub struct Wiring {
 }
 
 impl Wiring {
-    /// Creates what is missing between host and pod.
+    /// Connects the pod to the host. Creates the veth, addresses and routes if they are missing.
     pub fn connect(
         &self,
         host: &mut Links,
@@ -123,7 +124,7 @@ impl Wiring {
         Ok(())
     }
 
-    /// Adds the gateway addresses to the host. Returns false if it already had all of them.
+    /// Adds the gateway addresses to the host. Returns true if at least one address was missing.
     pub fn add_gateways(&self, host: &mut Links) -> Result<bool, KernelError> {
         let mut was_missing = false;
         for range in self.ranges.all() {
@@ -133,8 +134,8 @@ impl Wiring {
         Ok(was_missing)
     }
 
-    /// Restores the gateway addresses, and the routes to these pods, which the kernel removed or changed together with
-    /// the addresses. Returns false if no address was missing.
+    /// Restores the gateway addresses. Also restores the routes to `pods`, because the kernel deletes or changes these
+    /// routes when a gateway address is removed. Returns true if at least one address was missing.
     pub fn restore_gateways(
         &self,
         host: &mut Links,
@@ -153,15 +154,16 @@ impl Wiring {
         Ok(true)
     }
 
-    fn set_up_pod_end(&self, pod: &mut Links, first: IpAddr) -> Result<(), KernelError> {
+    fn set_up_pod_end(&self, pod: &mut Links, first_address: IpAddr) -> Result<(), KernelError> {
         pod.set_up(LOOPBACK_INDEX, None, &[])
             .step("switch the pod's loopback on")?;
         let device = index(pod, POD_INTERFACE)?;
         pod.set_up(device, None, &[]).step("switch eth0 on")?;
-        for (gateway, address) in self.gateways_and_addresses(first) {
+        for (gateway, address) in self.gateways_and_addresses(first_address) {
             pod.add_address(device, address)
                 .step("give the pod its address")?;
-            // The host would not answer for an address of its loopback: never in IPv6, and in IPv4 where `arp_ignore` is set.
+            // The gateway's address is on the host's loopback device, so the host may ignore neighbour queries for it.
+            // The host always ignores them in IPv6, and ignores them in IPv4 if `arp_ignore` is set.
             pod.add_neighbour(device, gateway, GATEWAY_LINK_ADDRESS)
                 .step("tell the pod its gateway")?;
             pod.add_route(&Route::direct(Range::one(gateway), device))
@@ -185,13 +187,13 @@ pub fn check_range(range: Range) -> Result<(), OpenError> {
 /// Fails if the range overlaps a route that Kagero did not create.
 pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError> {
     for (route, device) in routes_with_devices(links, range.family())? {
-        // Routes of earlier processes: to Services, to a gateway of IPv6, and plain ones to other machines' pods.
+        // Earlier processes may have left routes to Services, to an IPv6 gateway, and to other machines' pods.
         let is_from_gateway = route.source.is_some_and(|source| range.contains(source));
-        let is_plain = route.gateway.is_some() && is_from_gateway;
+        let is_route_to_other_node = route.gateway.is_some() && is_from_gateway;
         let route = route.destination;
         let is_range_or_host = route == range || route.prefix() == range.family().bytes() * 8;
         let is_on_loopback = device.index == LOOPBACK_INDEX && is_range_or_host;
-        let is_ours = device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_plain;
+        let is_ours = device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_route_to_other_node;
         if route.overlaps(range) && !is_default(route) && !is_ours {
             let device = device.name;
             return Err(OpenError::Overlaps {
@@ -206,7 +208,7 @@ pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError
 
 /// The pods' MTU in bytes: the MTU of the default route minus the overlay's headers.
 pub fn pod_mtu(links: &mut Links, ranges: Ranges, underlay: IpFamily) -> Result<u32, OpenError> {
-    // IP, then 8 bytes each for UDP and VXLAN.
+    // The IP header, plus 8 bytes each for the UDP and VXLAN headers.
     let headers = match underlay {
         IpFamily::V4 => 20 + 16,
         IpFamily::V6 => 40 + 16,
@@ -240,13 +242,15 @@ fn routes_with_devices(
     Ok(routes.into_iter().filter_map(with_device).collect())
 }
 
-/// Whether a route leads to the internet. VPNs cover the default route with one for each half of all addresses.
+/// Whether a route leads to the internet. This includes the two `/1` routes with which VPNs override the default route.
 fn is_default(destination: Range) -> bool {
     destination.prefix() <= 1
 }
 
-/// Finds this node's pods, by id. Removes devices without an alias, which a killed process was still attaching. Also
-/// removes devices from an earlier range of this node, because their addresses may now belong to another node's pods.
+/// Returns the address of each of this node's pods, keyed by pod id. Also removes two kinds of devices:
+///
+/// - Devices without an alias. A process was killed while it attached their pods.
+/// - Devices from an earlier range of this node. Their addresses may now belong to another node's pods.
 pub fn find_pods(
     links: &mut Links,
     ranges: Ranges,
@@ -270,15 +274,17 @@ pub fn find_pods(
             (None, Some(_)) => {
                 links.remove(&name).step("remove a half-made device")?;
             }
-            _ => {} // another node's
+            _ => {} // the device belongs to another node
         }
     }
     Ok(pods)
 }
 
-/// The name of the host's end of a pod's veth, e.g. `kgp0a2a0102` for 10.42.1.2. Unique names keep addresses unique.
+/// The name of the host's end of a pod's veth, e.g. `kgp0a2a0102` for 10.42.1.2. The kernel refuses duplicate device
+/// names, so two pods cannot get the same address.
 ///
-/// An IPv6 address is too long for a name. For an IPv6-only pod, the name has its hash (FNV-1a) and its last 16 bits.
+/// An IPv6 address is too long for a name. For an IPv6-only pod, the name contains the address's hash (FNV-1a) and the
+/// address's last 16 bits.
 pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
     if let Some(ipv4) = ranges.addresses(pod).find(IpAddr::is_ipv4) {
         return format!("{POD_DEVICE_PREFIX}{:08x}", bits(ipv4));
@@ -288,14 +294,15 @@ pub fn device_name(ranges: Ranges, pod: IpAddr) -> String {
     format!("{POD_DEVICE_PREFIX}{hash:08x}{:04x}", bits(pod) as u16)
 }
 
-/// The pod of these ranges whose device has this name.
+/// The reverse of [`device_name`]: the pod's address, or `None` if the name belongs to no address in `ranges`.
 pub fn address_of_device(ranges: Ranges, name: &str) -> Option<IpAddr> {
     let digits = u128::from_str_radix(name.strip_prefix(POD_DEVICE_PREFIX)?, 16).ok()?;
     let pod = ranges.for_pods().at(digits);
     (device_name(ranges, pod) == name).then_some(pod)
 }
 
-/// A locally administered Ethernet address, derived from the IP as in CNI's plugins, so a recreated pod keeps it.
+/// A locally administered Ethernet address. As in the CNI plugins, it is derived from the IP address, so a recreated
+/// pod keeps its Ethernet address.
 fn pod_link_address(address: IpAddr) -> LinkAddress {
     let [a, b, c, d] = (bits(address) as u32).to_be_bytes();
     [0x0a, 0x58, a, b, c, d]

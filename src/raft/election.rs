@@ -12,19 +12,20 @@ use super::quorum::Tally;
 use super::types::{Index, Payload, PeerId, Term};
 
 impl Raft {
-    /// True if this peer is a voter in the newest configuration of its log, or in the newest one that it knows to be
-    /// committed. The second case matters because this peer may have the only log that is complete enough to win, even
-    /// if it only wins to commit the configuration that removes it (dissertation 4.2.2). It then does not count its own
-    /// vote.
+    /// True if this peer is a voter in the newest configuration of its log, or in the newest committed configuration.
+    ///
+    /// The second case covers a peer that an uncommitted configuration removes. That peer may have the only log that is
+    /// complete enough to win. So it must be able to win, and then commit its own removal (dissertation 4.2.2). In such
+    /// an election the peer does not count its own vote.
     pub(super) fn may_campaign(&self) -> bool {
         let committed = self.log.configuration_at(self.log.commit());
         let newest = self.log.configuration();
         newest.is_voter(self.id()) || committed.is_voter(self.id())
     }
 
-    /// True while this peer leads, or has received a message from its leader within an election timeout and has no
-    /// report that the leader's process is gone. Such a peer refuses votes and pre-votes, so that no candidate can
-    /// depose a working leader.
+    /// True if this peer is the leader. Also true if its leader sent a message within the last election timeout and
+    /// was not reported gone. A peer with a live leader refuses votes and pre-votes, so that no candidate can depose a
+    /// working leader.
     pub(super) fn has_live_leader(&self) -> bool {
         self.leader.is_some()
             && (matches!(self.role, RoleState::Leader(_))
@@ -40,9 +41,10 @@ impl Raft {
         self.deadline = self.now + timeout + self.random_below(timeout);
     }
 
-    /// Drops the leader because its process is gone, and starts a pre-vote within a heartbeat. Older messages of that
-    /// leader may still arrive, so for one heartbeat its messages do not restore it. If it is alive after all, a later
-    /// message does, and the mistake has had no effect on other peers.
+    /// Forgets the leader because its process was reported gone, and starts a pre-vote within a heartbeat.
+    ///
+    /// Delayed messages from the leader may still arrive, so for one heartbeat they do not make it the leader again. If
+    /// the report was wrong, a later message restores the leader, and other peers have not been affected.
     pub(super) fn drop_leader(&mut self) {
         self.leader = None;
         self.ignore_leader_until = self.now + self.config.heartbeat;
@@ -50,8 +52,8 @@ impl Raft {
         self.deadline = self.deadline.min(self.now + delay);
     }
 
-    /// Starts a pre-vote, and repeats it after one to two heartbeats. A pre-vote disturbs nobody, and other peers may
-    /// notice at any moment that the leader is gone.
+    /// Starts a pre-vote, which is repeated after one to two heartbeats. Repeating it so soon is harmless, and useful:
+    /// the other peers may notice at any moment that the leader is gone.
     pub(super) fn start_pre_vote(&mut self) {
         self.counters.pre_votes += 1;
         self.leader = None;
@@ -72,8 +74,8 @@ impl Raft {
         self.out.send(from, Message::PreVoteReply { term, granted });
     }
 
-    /// Waits a little after another peer asked for a pre-vote, so that two peers that start together do not split the
-    /// vote. If both have already asked, the one with the lower id gives up.
+    /// Delays this peer's own pre-vote after `candidate` asked for one, so that the two peers do not split the vote. If
+    /// both peers have already asked for pre-votes, the peer with the lower id gives up.
     fn yield_to(&mut self, candidate: PeerId) {
         match self.role {
             RoleState::PreCandidate(_) if self.id() < candidate => self.role = RoleState::Follower,
@@ -102,7 +104,7 @@ impl Raft {
         }
     }
 
-    /// Starts an election in the next term. `transfer` is true if the old leader asked for it.
+    /// Starts an election in the next term. `transfer` is true if the old leader asked for this election.
     pub(super) fn campaign(&mut self, transfer: bool) {
         self.counters.elections += 1;
         self.become_follower(self.term() + 1);
@@ -173,7 +175,7 @@ impl Raft {
             progress.on_tick(timeout, now);
         }
         let configuration = self.log.configuration();
-        if !leadership.is_quorum(configuration, id, |peer| peer.silent(now) < timeout) {
+        if !leadership.is_quorum(configuration, id, |peer| peer.silent_for(now) < timeout) {
             self.counters.quorums_lost += 1;
             return self.become_follower(self.term());
         }

@@ -1,12 +1,14 @@
 //! Slower heartbeats while the cluster is idle. Heartbeats would otherwise take most of an idle node's processor time.
 //!
-//! A leader is idle if it has had no request for `Config::idle_after`, and every member has its whole log and
-//! answers. It then adds [`Message::Idle`] to each heartbeat, and sends the next one after `Config::idle_heartbeat`.
-//! Both sides extend their timeouts by the difference, `Config::idle_pause`. So an idle cluster tolerates the same
-//! delays as a busy one, and notices a silent failure up to one pause later (a leader: two pauses). A closed connection
-//! is noticed at once, as always. Only timers change, so safety is not affected.
+//! A leader is idle if it has had no request for `Config::idle_after`, and every member answers and has the leader's
+//! whole log. An idle leader adds [`Message::Idle`] to each heartbeat, and sends the next heartbeat only after
+//! `Config::idle_heartbeat`. The extra waiting time is called the *pause* (`Config::idle_pause`).
 //!
-//! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely in this case.
+//! The leader and the followers extend their timeouts by the pause, so an idle cluster tolerates the same delays as a
+//! busy cluster. The cost is that a follower notices a silent failure up to one pause later, and a leader up to two
+//! pauses later. A closed connection is still noticed at once. Only timers change, so safety is not affected.
+//!
+//! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely while they are idle.
 
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ impl Raft {
         }
     }
 
-    /// Called after a round of heartbeats. If the leader is idle, postpones the next round and announces that.
+    /// Called after a round of heartbeats. If the leader is idle, postpones the next round and tells the members.
     pub(super) fn pause_if_idle(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -64,7 +66,7 @@ impl Raft {
     /// The longest time between two ticks.
     pub(super) fn tick_interval(&self) -> Duration {
         let pause = match &self.role {
-            // The time of its next heartbeat is its only deadline.
+            // The next heartbeat is a leader's only deadline.
             RoleState::Leader(_) => self.config.idle_pause(),
             _ if self.leader.is_some() && self.forwarding.waiting() == 0 => self.leader_pause,
             _ => Duration::ZERO,

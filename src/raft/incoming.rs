@@ -9,9 +9,10 @@ use super::types::{Configuration, Index, PeerId, Term};
 /// Invariant: `data.len() ≤ total`.
 #[derive(Clone, Debug)]
 pub struct Incoming {
-    /// The leader that sends it. Another leader may encode the same state differently.
+    /// The leader that sends the snapshot. Pieces from two leaders must not be mixed, because each leader may encode the
+    /// same state differently.
     pub from: PeerId,
-    /// Index of the last entry that it includes.
+    /// Index of the last entry that the snapshot includes.
     pub index: Index,
     /// Term of that entry.
     pub term: Term,

@@ -1,6 +1,6 @@
 //! State that a peer has only while it leads ([`Leadership`]), and the [`Outbox`] for its messages.
 //!
-//! `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs` and `transfer.rs` use and change it.
+//! `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs` and `transfer.rs` use and change this state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Addresses a message in the current term.
+    /// Queues a message for the peer `to`, in an envelope with the current term.
     pub fn send(&mut self, to: PeerId, message: Message) {
         self.ready.messages.push(Envelope {
             cluster: self.cluster,
@@ -39,17 +39,17 @@ impl Outbox {
 
 /// The state of a leader.
 ///
-/// Invariant: `progress` has every member except the leader. Its only other entries are members that an uncommitted
-/// configuration removes.
+/// Invariant: `progress` has an entry for every member except the leader. It also keeps the entry of a removed member
+/// until the removal is committed.
 #[derive(Clone, Debug)]
 pub struct Leadership {
     /// Replication progress of the other members.
     pub progress: BTreeMap<PeerId, Progress>,
-    /// The first entry of its own term. Once it is committed, so are all entries before it.
-    pub first: Index,
+    /// Index of the first entry of this leader's term. When that entry is committed, all earlier entries are too.
+    pub first_index: Index,
     /// When the next heartbeat is due.
     pub heartbeat_at: Duration,
-    /// When it last had other work than heartbeats.
+    /// When the leader last did any work other than sending heartbeats.
     pub active_at: Duration,
     /// The number of the newest read round.
     pub round: u64,
@@ -61,14 +61,15 @@ pub struct Leadership {
     pub transfer: Option<LeadershipTransfer>,
     /// The newest snapshot, while a member needs it.
     pub snapshot: Option<Arc<Snapshot>>,
-    /// Commit index and time of the last request for a snapshot that the caller has not answered yet.
+    /// Set while the core's caller has not answered a request for a snapshot. Holds the commit index at the first
+    /// request, and the time of the last request.
     pub snapshot_request: Option<(Index, Duration)>,
 }
 
 /// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct LeadershipTransfer {
-    /// The voter that is to lead.
+    /// The voter that should become the leader.
     pub target: PeerId,
     /// When to give up.
     pub until: Duration,
@@ -77,7 +78,7 @@ pub struct LeadershipTransfer {
 }
 
 impl Leadership {
-    /// The state of a new leader. It assumes that every member has the same log as itself.
+    /// The state of a new leader. At first the leader assumes that every member has the leader's whole log.
     pub fn new(configuration: &Configuration, id: PeerId, last: Index, now: Duration) -> Self {
         let progress = configuration
             .members()
@@ -86,7 +87,7 @@ impl Leadership {
             .collect();
         Self {
             progress,
-            first: last + 1,
+            first_index: last + 1,
             heartbeat_at: now,
             active_at: now,
             round: 0,
@@ -98,7 +99,7 @@ impl Leadership {
         }
     }
 
-    /// Number of reads and batches in the current round and for the next one.
+    /// Number of reads and batches of reads that wait for the current read round or for the next round.
     pub fn reads_waiting(&self) -> usize {
         self.readers.len()
             + self
@@ -123,7 +124,7 @@ impl Leadership {
         let requested_index = self.snapshot_request.map(|(index, _)| index);
         self.progress
             .values()
-            .filter(|progress| progress.silent(now) < silence_timeout)
+            .filter(|progress| progress.silent_for(now) < silence_timeout)
             .filter_map(|progress| match &progress.state {
                 State::Snapshot(transfer) => {
                     transfer.snapshot.as_ref().map(|snapshot| snapshot.index)

@@ -1,14 +1,14 @@
-//! The in-memory Raft log. Old entries are compacted away, so it begins after a moving `base`.
+//! The in-memory Raft log. Compaction removes old entries, so the log begins after the index `base`, which grows.
 //!
-//! The log knows nothing of roles, peers or quorums: its callers decide what to append and what is committed. There is
-//! no separate "stable" part, because memory is the only storage. Code outside this module can only read it.
+//! The log knows nothing of roles, peers or quorums: its callers decide what to append and what is committed. Memory is
+//! the only storage, so there is no separate "stable" (on-disk) part. Code outside the core can only read the log.
 
 use std::collections::VecDeque;
 
 use super::types::{Configuration, Entry, Index, Payload, Snapshot, Term};
 
-/// Bytes counted for each entry in addition to its payload, so that many tiny entries also reach the byte limits. About
-/// the memory that one entry needs.
+/// Bytes counted for each entry in addition to its payload, so that many tiny entries also reach the byte limits. The
+/// value is roughly the memory that an entry without payload needs.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 /// A log. Entries up to and including `base` exist only in the state machine.
@@ -72,7 +72,7 @@ impl Log {
         self.commit
     }
 
-    /// The term at an index, or none if the log does not reach there. Index 0 has term 0 in every log.
+    /// The term at an index, or `None` if the index is outside the log. Index 0 has term 0 in every log.
     pub fn term(&self, index: Index) -> Option<Term> {
         match index {
             0 => Some(0),
@@ -130,20 +130,21 @@ impl Log {
             .map_or(&self.base_configuration, |(_, configuration)| configuration)
     }
 
-    /// All configurations in the log, oldest first: that of its base, then those of its entries.
+    /// All configurations with their indexes, oldest first. The first one is the configuration at `base`.
     pub fn configurations(&self) -> impl Iterator<Item = (Index, &Configuration)> {
         let entries = self.configurations.iter();
         let entries = entries.map(|(index, configuration)| (*index, configuration));
         std::iter::once((self.base, &self.base_configuration)).chain(entries)
     }
 
-    /// True if a log with this end is at least as complete as this log (dissertation 3.6.1).
+    /// True if a log that ends at `last` and `last_term` is at least as complete as this log (dissertation 3.6.1).
     pub(super) fn is_up_to_date(&self, last: Index, last_term: Term) -> bool {
         (last_term, last) >= (self.last_term(), self.last())
     }
 
-    /// The highest index up to `index` at which this log's term is at most `term`. Entries after it cannot match a log
-    /// that has `term` at `index`. Leader and follower both use it to skip whole terms while they look for a match.
+    /// The highest index at which this log may match another log, if the other log has `term` at `index`. That is the
+    /// highest index up to `index` whose term here is at most `term`. Leader and follower both use this hint to skip
+    /// whole terms while they search for the index where their logs match.
     pub(super) fn find_match_hint(&self, index: Index, term: Term) -> Index {
         let candidate_count = self.entries.partition_point(|entry| entry.term <= term) as Index;
         if candidate_count == 0 && self.base_term > term {
@@ -164,8 +165,8 @@ impl Log {
         index
     }
 
-    /// Appends entries from a leader; the entry before them is known to match. Replaces entries that conflict, keeps
-    /// those that do not, and returns the last index that now matches.
+    /// Appends entries from a leader. The entry at `prev`, just before them, is known to match. Existing entries are
+    /// replaced only if they conflict with the new entries. Returns the last index that now matches.
     pub(super) fn splice(&mut self, prev: Index, entries: Vec<Entry>) -> Index {
         let matched = prev + entries.len() as Index;
         let mut new_entries = entries.into_iter().peekable();
@@ -191,7 +192,7 @@ impl Log {
 
     /// Raises the commit index, which must not pass the end of the log.
     pub(super) fn commit_to(&mut self, index: Index) {
-        assert!(index <= self.last(), "only what is in the log is committed");
+        assert!(index <= self.last(), "the commit index should be in the log");
         while self.commit < index {
             self.commit += 1;
             let entry = self.get(self.commit).expect("commit is never below base");
@@ -207,12 +208,12 @@ impl Log {
         self.applied = self.commit;
     }
 
-    /// Entries from `from` on, up to `bytes_max` but at least one if there is one, and their cost in bytes. The entries
-    /// share their payload bytes with the log.
+    /// Returns the entries from index `from` on that fit into `bytes_max`, and their size in bytes. The first entry is
+    /// returned even if it does not fit. The returned entries share their payload bytes with the log.
     pub(super) fn batch(&self, from: Index, bytes_max: usize) -> (Vec<Entry>, usize) {
         let start = self
             .position(from)
-            .expect("the caller checked that `from` is kept");
+            .expect("the caller checked that `from` is after the base");
         let mut bytes = 0;
         let mut count = 0;
         for entry in self.entries.range(start.min(self.entries.len())..) {
@@ -227,8 +228,8 @@ impl Log {
         (entries, bytes)
     }
 
-    /// Removes the oldest applied entries, until at most `entries_kept` entries and `bytes_kept` bytes of them are
-    /// left. Never removes entries after `floor`.
+    /// Removes the oldest applied entries, until the remaining applied entries are within both `entries_kept` and
+    /// `bytes_kept`. Never removes entries after the index `floor`.
     pub(super) fn compact(&mut self, entries_kept: usize, bytes_kept: usize, floor: Index) {
         while self.base < self.applied.min(floor)
             && ((self.applied - self.base) as usize > entries_kept
@@ -237,7 +238,7 @@ impl Log {
             let entry = self
                 .entries
                 .pop_front()
-                .expect("applied is not beyond last");
+                .expect("the log has an applied entry, because base < applied");
             self.bytes -= entry_bytes(&entry);
             self.committed_bytes -= entry_bytes(&entry);
             (self.base, self.base_term) = (entry.index, entry.term);
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_is_in_force_from_its_entry_until_that_is_replaced() {
+    fn a_configuration_applies_until_its_entry_is_replaced() {
         let mut log = log(&[1]);
         log.push(2, Payload::Configuration(voters(&[1, 2])));
         log.push(2, Payload::Empty);
@@ -375,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_is_bounded_by_entries_bytes_and_what_is_needed() {
+    fn compaction_respects_the_entry_limit_the_byte_limit_and_the_floor() {
         let mut log = log(&[1; 10]);
         log.commit_to(9);
         log.drain_committed(&mut Vec::new());

@@ -1,7 +1,8 @@
 //! Membership changes: learners one at a time, voters by joint consensus (dissertation 4.3).
 //!
-//! A configuration applies as soon as it is in the log. When a joint configuration is committed, the leader adds the
-//! one that ends it, even if an earlier leader began the change. `membership_plan.rs` proposes what to change.
+//! A configuration applies as soon as it is in the log. In a *joint* configuration the old and the new voters decide
+//! together. When a joint configuration is committed, the leader appends a configuration with only the new voters. The
+//! leader does this even if an earlier leader began the change. `membership_plan.rs` proposes what to change.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use super::progress::Progress;
 use super::types::{Change, Configuration, Index, Payload, PeerId, Rejected, Term};
 
 impl Raft {
-    /// Starts the change, or returns why it cannot.
+    /// Starts the membership change, or returns the reason why the change is rejected.
     pub(super) fn reconfigure(&mut self, change: Change) -> Result<(Index, Term), Rejected> {
         let RoleState::Leader(leadership) = &self.role else {
             return Err(self.not_leader());
@@ -23,9 +24,9 @@ impl Raft {
         }
         let configuration = self.log.configuration();
         let is_settled = self.log.configuration_index() <= self.log.commit();
-        // A leader must first commit an entry of its own term. That fixes a known bug of single-server changes
-        // (raft-dev, 2015), and is required here for all changes.
-        if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {
+        // A leader must first commit an entry of its own term. This rule fixes a known bug in changes of a single
+        // server (raft-dev mailing list, 2015). Here the rule applies to all changes.
+        if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first_index {
             return Err(Rejected::ChangeInFlight);
         }
         let next = configuration
@@ -40,7 +41,7 @@ impl Raft {
             return;
         };
         let commit = self.log.commit();
-        if self.log.configuration_index() > commit || commit < leadership.first {
+        if self.log.configuration_index() > commit || commit < leadership.first_index {
             return;
         }
         let configuration = self.log.configuration();
@@ -52,9 +53,10 @@ impl Raft {
         }
     }
 
-    /// Once a configuration without this leader is committed, asks the most advanced voter to start an election, and
-    /// steps down. Also drops the progress of members that the configuration removes. They have already been notified
-    /// of the commit (`replication.rs`), so they do not start elections.
+    /// Acts on a committed configuration. Drops the progress of the members that the configuration removes. These
+    /// members were already told about the commit (`replication.rs`), so they do not start elections.
+    ///
+    /// If this leader is no longer a voter, it asks the voter with the longest log to start an election, and steps down.
     pub(super) fn step_down_if_removed(&mut self) {
         let id = self.id();
         let RoleState::Leader(leadership) = &mut self.role else {

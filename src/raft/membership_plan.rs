@@ -1,27 +1,30 @@
 //! Plans the next membership change that the leader should propose ([`plan_membership`]).
 //!
-//! The plan is a pure function of the data that the leader's actor has. It never concludes that a silent peer is
-//! permanently dead. The actor finds that out and sets `proven_dead` (replaced on its machine, deleted by the cloud,
-//! …).
+//! The plan is a pure function of the data that the leader's actor has. The plan never concludes that a silent peer is
+//! permanently dead. Only the actor does, by setting `proven_dead`: for example when a new process has replaced the
+//! peer on its machine, or when the cloud has deleted the machine.
 //!
-//! **Which voters.** Of all sets of at most `wanted` voters, the plan takes the one with the most living voters beyond
-//! its quorum. Among equal sets it prefers one that is not smaller than the current set, then an odd size, then the
-//! larger one. Living voters are chosen first; dead ones only fill up the set. So a dead voter is replaced as soon as a
-//! learner has caught up. Without such a learner:
+//! A *standby* is a learner that may become a voter. A *termination notice* is a warning that a machine will stop soon.
 //!
-//! - 3 voters with one dead stay 3, because 2 would not survive another loss either.
-//! - 5 voters with two dead become 3, which survive another loss.
+//! **Which voters.** The plan considers all sets of at most `wanted_voters` voters. It takes the set that can lose the
+//! most living voters and still have a quorum. In a tie it prefers, in this order: a set that is not smaller than the
+//! current set, a set of odd size, the larger set. Living voters are chosen first; dead voters only fill up the set. So
+//! a dead voter is replaced as soon as a learner has caught up. If no learner has caught up:
 //!
-//! A single voter grows to 3 at once, without a step at 2. When living voters are replaced, the voters that stay must
-//! be a quorum of the new set, so two voters are replaced one after the other.
+//! - 3 voters with one dead stay 3 voters, because 2 voters would not survive another loss either.
+//! - 5 voters with two dead become 3 voters, which survive another loss.
 //!
-//! **Silence.** A peer that answered a moment ago may have died since, together with a peer that has just stopped
-//! answering. So a living voter is removed only while all peers involved have answered recently, and none of their
+//! A single voter grows to 3 voters at once, without a step at 2. When living voters are replaced, the voters that stay
+//! must be a quorum of the new set. So two of three voters are replaced one after the other.
+//!
+//! **Silence.** Peers often die together. If one peer has just stopped answering, a peer that answered a moment ago may
+//! be dead too. So a living voter is removed only if all peers involved have answered recently, and none of their
 //! processes was reported gone since.
 //!
-//! A termination notice is the exception: it cannot wait until a silent voter counts as dead. After a second of silence
-//! that voter is replaced first, while the voter with the notice still votes for the change. If the silent voter stayed
-//! instead, the change could be committed only if the new voter is alive.
+//! There is one exception. When a voter has a termination notice, there is no time to wait until another, silent voter
+//! counts as dead. The silent voter is then replaced after only a second of silence, while the voter with the notice
+//! can still vote for the change. Replacing the voter with the notice first would be riskier: that change could be
+//! committed only if the new voter is alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,8 +39,8 @@ use super::types::{Change, PeerId, Role, Status};
 pub struct Candidate {
     /// Whether it is certain that this process will never answer again.
     pub proven_dead: bool,
-    /// Time since the actor last received a message from it. Used only for processes that are not members yet; the core
-    /// itself measures the silence of members.
+    /// Time since the actor last received a message from this process. Used only for processes that are not members
+    /// yet, because the Raft core itself measures the silence of members.
     pub silent: Duration,
     /// Whether it may become a voter.
     pub may_vote: bool,
@@ -54,16 +57,17 @@ pub struct Candidate {
 /// Limits of the plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of healthy members beyond the wanted voters. They replace voters that fail (default 2).
+    /// The maximum number of standbys, which replace voters that fail (default 2). Only healthy members count.
     pub standbys_max: usize,
     /// A member that is silent for longer counts as dead (default 10 s).
     pub member_silent_max: Duration,
-    /// A living voter is replaced only while all voters of the new set were heard within this time. The default is 75
-    /// ms, one and a half heartbeats: answers arrive once per heartbeat, and the half allows for jitter. A new set with
-    /// a peer that has just died would be worse than today's.
+    /// A living voter is replaced only if all voters of the new set have answered within this time. Otherwise the new
+    /// set might include a peer that has just died, and be worse than the current set. The default is 75 ms, or one and
+    /// a half heartbeats: answers arrive once per heartbeat, and the extra half allows for jitter.
     pub swap_silent_max: Duration,
-    /// While a voter has a termination notice, a voter that is silent for longer than this counts as dead (default 1 s,
-    /// twenty heartbeats). A peer heard within `swap_silent_max` did not die together with it.
+    /// While some voter has a termination notice, any voter that is silent for longer than this time counts as dead
+    /// (default 1 s, twenty heartbeats). A peer that answered within `swap_silent_max` cannot have died at the same
+    /// moment as the silent voter.
     pub notice_silent_max: Duration,
     /// A process that is silent for longer is not added (default 5 s; the leader contacts every node every 2 s).
     pub candidate_silent_max: Duration,
@@ -95,7 +99,7 @@ pub fn plan_membership(
     let plan = Plan {
         status,
         candidates,
-        wanted: wanted_voters.max(1),
+        wanted_voters: wanted_voters.max(1),
         limits,
     };
     plan.change_voters()
@@ -107,15 +111,15 @@ pub fn plan_membership(
 struct Plan<'a> {
     status: &'a Status,
     candidates: &'a BTreeMap<PeerId, Candidate>,
-    wanted: usize,
+    wanted_voters: usize,
     limits: &'a Limits,
 }
 
 impl Plan<'_> {
     fn change_voters(&self) -> Option<Change> {
-        let safe_voters = |count_notices| {
-            let voters = self.limit_to_safe_step(self.best_voters(count_notices), count_notices);
-            self.is_safe(&voters, count_notices).then_some(voters)
+        let safe_voters = |should_heed_notices| {
+            let voters = self.limit_to_safe_step(self.best_voters(should_heed_notices), should_heed_notices);
+            self.is_safe(&voters, should_heed_notices).then_some(voters)
         };
         let voters = safe_voters(true).or_else(|| safe_voters(false))?;
         let differs = voters != self.status.configuration.voters;
@@ -123,18 +127,18 @@ impl Plan<'_> {
     }
 
     /// Reduces the change so that the voters that stay are a quorum of the new set, because the new voters may all have
-    /// died a moment ago. To do so, it keeps some current living voters in place of new ones for now.
+    /// died a moment ago. Where needed, a current living voter stays for now, and a new voter waits for a later change.
     fn limit_to_safe_step(
         &self,
         mut voters: BTreeSet<PeerId>,
-        count_notices: bool,
+        should_heed_notices: bool,
     ) -> BTreeSet<PeerId> {
         let current_voters = &self.status.configuration.voters;
         let ranked = self.ranked_members(true);
         let is_removed = |peer: &&PeerId| {
             current_voters.contains(peer)
                 && !voters.contains(peer)
-                && self.counts_as_alive(**peer, count_notices)
+                && self.counts_as_alive(**peer, should_heed_notices)
         };
         let is_added = |peer: &&PeerId| voters.contains(peer) && !current_voters.contains(peer);
         let removed = ranked.iter().filter(is_removed);
@@ -149,17 +153,19 @@ impl Plan<'_> {
         voters
     }
 
-    /// Whether the change to these voters is safe. It is safe if it removes only dead voters. Otherwise every voter
-    /// that counts as alive must have answered very recently, and the current voters among them must be a quorum of
-    /// both the current and the new set. Then the change is committed even if the new voters have died since.
-    fn is_safe(&self, voters: &BTreeSet<PeerId>, count_notices: bool) -> bool {
+    /// Whether the change to `voters` is safe. A change that removes only dead voters is always safe. Any other change
+    /// must meet two conditions, so that it is committed even if the new voters have just died:
+    ///
+    /// - Every peer in `voters` that counts as alive has answered very recently.
+    /// - The current voters that have answered very recently are a quorum of both the current and the new set.
+    fn is_safe(&self, voters: &BTreeSet<PeerId>, should_heed_notices: bool) -> bool {
         let current_voters = &self.status.configuration.voters;
         let removes_only_dead = current_voters
             .difference(voters)
             .all(|peer| !self.is_alive(*peer));
         let is_heard = |peer: &PeerId| self.is_recently_heard(*peer);
         let is_state_known =
-            |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, count_notices);
+            |peer: &PeerId| is_heard(peer) || !self.counts_as_alive(*peer, should_heed_notices);
         let has_heard_quorum = |voter_set: &BTreeSet<PeerId>| {
             let heard_voters = voter_set
                 .intersection(current_voters)
@@ -182,7 +188,7 @@ impl Plan<'_> {
         (!dead.is_empty()).then_some(Change::RemoveLearners(dead))
     }
 
-    /// Adds a learner while there are fewer healthy members than the wanted voters and standbys.
+    /// Adds a learner if there are fewer healthy members than `desired_member_count`.
     fn add_learner(&self) -> Option<Change> {
         let (peer, candidate) = self
             .next_learner()
@@ -192,12 +198,13 @@ impl Plan<'_> {
 
     /// Removes a standby from the zone with the most healthy members, for one of two reasons:
     ///
-    /// - There is one standby too many. It was added while another member was only silent, or there were many seeds.
-    /// - It frees a slot for a node in a zone that has at least two fewer healthy members, so that the cluster does not
-    ///   stay in its first zones for ever.
+    /// - There are too many standbys. This happens if a standby was added while another member was silent but not dead,
+    ///   or if the cluster started with many initial members.
+    /// - Another zone has at least two fewer healthy members, and a node in that zone could take the standby's place.
+    ///   Without this rule the cluster would stay in its first zones for ever.
     fn remove_spare_standby(&self) -> Option<Change> {
-        // Only while all members have answered recently and all standbys are ready, so that only one is removed at a
-        // time.
+        // Wait until all members have answered recently and all standbys are ready. As a result, only one standby is
+        // removed at a time.
         let mut members = self.status.configuration.members();
         if !members.all(|peer| self.is_recently_heard(peer)) || !self.are_standbys_ready() {
             return None;
@@ -207,13 +214,13 @@ impl Plan<'_> {
         let members_in_zone = |peer: &PeerId| self.healthy_count_in(self.zone(*peer));
         let spare = learners.max_by_key(members_in_zone)?;
         let has_surplus = self.healthy_members().count() > self.desired_member_count();
-        let makes_room = || {
+        let frees_slot_for_other_zone = || {
             let next = self.next_learner().filter(|_| self.has_enough_standbys());
             next.is_some_and(|(_, next)| {
                 members_in_zone(&spare) > self.healthy_count_in(&next.zone) + 1
             })
         };
-        (has_surplus || makes_room()).then(|| Change::RemoveLearners([spare].into()))
+        (has_surplus || frees_slot_for_other_zone()).then(|| Change::RemoveLearners([spare].into()))
     }
 
     /// The next process to become a learner: from the zone with the fewest healthy members, then by name.
@@ -232,7 +239,8 @@ impl Plan<'_> {
         Some((*peer, candidate))
     }
 
-    /// Healthy members that vote or may vote. An initial member that may not vote is a learner too, but not a standby.
+    /// Healthy members that vote or may vote. This excludes initial members that may not vote: they are learners, but
+    /// not standbys.
     fn healthy_members(&self) -> impl Iterator<Item = PeerId> {
         let voters = &self.status.configuration.voters;
         let members = self.status.configuration.members();
@@ -255,22 +263,23 @@ impl Plan<'_> {
     }
 
     fn desired_member_count(&self) -> usize {
-        self.wanted + self.limits.standbys_max
+        self.wanted_voters + self.limits.standbys_max
     }
 
-    /// The voters that the rule at the top of this file prefers. `count_notices` is true if termination notices count.
-    fn best_voters(&self, count_notices: bool) -> BTreeSet<PeerId> {
-        let ranked = self.ranked_members(count_notices);
+    /// The set of voters that the rule at the top of this file prefers. Termination notices are ignored unless
+    /// `should_heed_notices` is true.
+    fn best_voters(&self, should_heed_notices: bool) -> BTreeSet<PeerId> {
+        let ranked = self.ranked_members(should_heed_notices);
         let living_count = ranked
             .iter()
-            .filter(|peer| self.counts_as_alive(**peer, count_notices))
+            .filter(|peer| self.counts_as_alive(**peer, should_heed_notices))
             .count();
         let current_size = self.status.configuration.voters.len();
-        let best_size = (1..=self.wanted.min(ranked.len())).max_by_key(|size| {
+        let best_size = (1..=self.wanted_voters.min(ranked.len())).max_by_key(|size| {
             let beyond_quorum = living_count.min(*size) as isize - majority(*size) as isize;
             (
                 beyond_quorum,
-                *size >= current_size.min(self.wanted),
+                *size >= current_size.min(self.wanted_voters),
                 size % 2,
                 *size,
             )
@@ -285,7 +294,7 @@ impl Plan<'_> {
     /// 3. The zone with the fewest chosen members, so that the loss of a zone costs as few voters as possible.
     /// 4. Current voters, with the leader first.
     /// 5. The name.
-    fn ranked_members(&self, count_notices: bool) -> Vec<PeerId> {
+    fn ranked_members(&self, should_heed_notices: bool) -> Vec<PeerId> {
         let configuration = &self.status.configuration;
         let ready = configuration
             .learners
@@ -297,8 +306,8 @@ impl Plan<'_> {
         let mut ranked = Vec::new();
         while let Some(next) = pool.iter().copied().min_by_key(|peer| {
             (
-                !self.counts_as_alive(*peer, count_notices),
-                count_notices && self.is_evicting(*peer),
+                !self.counts_as_alive(*peer, should_heed_notices),
+                should_heed_notices && self.is_evicting(*peer),
                 chosen_by_zone.get(self.zone(*peer)).copied(),
                 *peer != self.status.id,
                 !configuration.voters.contains(peer),
@@ -329,11 +338,11 @@ impl Plan<'_> {
 
     /// Whether the peer answered very recently and its process was not reported gone.
     fn is_recently_heard(&self, peer: PeerId) -> bool {
-        self.silent(peer) <= self.limits.swap_silent_max && !self.is_gone(peer)
+        self.silent_for(peer) <= self.limits.swap_silent_max && !self.is_gone(peer)
     }
 
-    /// Whether the peer's process was reported gone. This does not prove that it is dead, because a connection may
-    /// break for other reasons.
+    /// Whether the peer's process was reported gone because its connection broke. The report does not prove that the
+    /// peer is dead, because a connection may break for other reasons.
     fn is_gone(&self, peer: PeerId) -> bool {
         let progress = self.status.progress.get(&peer);
         progress.is_some_and(|progress| progress.gone)
@@ -346,14 +355,15 @@ impl Plan<'_> {
     /// Whether the peer counts as alive: it is not proven dead, and it has answered within `member_silent_max`.
     fn is_alive(&self, peer: PeerId) -> bool {
         let proven_dead = self.candidates.get(&peer).is_some_and(|c| c.proven_dead);
-        let silent = self.silent(peer);
+        let silent = self.silent_for(peer);
         peer == self.status.id || (!proven_dead && silent < self.limits.member_silent_max)
     }
 
-    /// Like `is_alive`, but for the choice of voters: with `count_notices`, a termination notice shortens the wait.
-    fn counts_as_alive(&self, peer: PeerId, count_notices: bool) -> bool {
-        let is_urgent = count_notices && self.is_voter_leaving();
-        let has_timed_out = is_urgent && self.silent(peer) >= self.limits.notice_silent_max;
+    /// Like `is_alive`, but stricter if `should_heed_notices` is true and some voter has a termination notice. The
+    /// shorter limit `notice_silent_max` then applies too.
+    fn counts_as_alive(&self, peer: PeerId, should_heed_notices: bool) -> bool {
+        let is_urgent = should_heed_notices && self.is_voter_leaving();
+        let has_timed_out = is_urgent && self.silent_for(peer) >= self.limits.notice_silent_max;
         self.is_alive(peer) && !has_timed_out
     }
 
@@ -364,7 +374,7 @@ impl Plan<'_> {
     }
 
     /// Time since the peer's last message: zero for this peer itself, and the maximum for peers that are not members.
-    fn silent(&self, peer: PeerId) -> Duration {
+    fn silent_for(&self, peer: PeerId) -> Duration {
         let progress = self.status.progress.get(&peer);
         let silent = progress.map_or(Duration::MAX, |progress| progress.silent);
         if peer == self.status.id {

@@ -22,7 +22,7 @@ pub enum Message {
     PreVoteReply {
         /// The term of the pre-candidate at the time of its request.
         term: Term,
-        /// Whether the sender would vote for it.
+        /// Whether the sender would vote for the pre-candidate.
         granted: bool,
     },
     /// Asks for a vote in the envelope's term (`election.rs`).
@@ -31,7 +31,8 @@ pub enum Message {
         last: Index,
         /// That entry's term.
         last_term: Term,
-        /// The old leader started this election to transfer its leadership, so voters need not protect that leader.
+        /// True if the old leader asked for this election to transfer its leadership. Voters then vote even though they
+        /// still have a live leader.
         transfer: bool,
     },
     /// Answer to a vote request in the envelope's term.
@@ -39,7 +40,7 @@ pub enum Message {
         /// Whether the sender gave its vote.
         granted: bool,
     },
-    /// Entries to append. Without entries it is a heartbeat and a consistency check (`replication.rs`).
+    /// Entries to append. Without entries, this message is a heartbeat and a consistency check (`replication.rs`).
     Append {
         /// Index of the entry before the first one sent; 0 matches any log.
         prev: Index,
@@ -59,10 +60,10 @@ pub enum Message {
         /// The read round of the append that is answered.
         round: u64,
     },
-    /// Entries that the follower has acknowledged in this term are committed up to this index. There is no reply,
-    /// because the reply to the next heartbeat contains the same information (`replication.rs`).
+    /// Tells the follower that the entries it acknowledged in this term are committed up to `index`. The follower does
+    /// not reply, because its reply to the next heartbeat gives the leader the same information (`replication.rs`).
     Committed {
-        /// Not above the index that the follower acknowledged.
+        /// The last committed index. It is never higher than the index that the follower acknowledged.
         index: Index,
     },
     /// The follower lacks the entry at `prev`, or has another entry there.
@@ -71,7 +72,7 @@ pub enum Message {
         prev: Index,
         /// The highest index at which the logs may match, as far as the follower knows.
         hint: Index,
-        /// The term of the follower's entry there.
+        /// The term of the follower's entry at `hint`.
         hint_term: Term,
         /// The read round of the append that is answered.
         round: u64,
@@ -85,21 +86,21 @@ pub enum Message {
         /// Bytes received without a gap.
         offset: u64,
     },
-    /// Start an election now, because the leader transfers its leadership (`transfer.rs`).
+    /// Tells the receiver to start an election now, because the leader transfers its leadership (`transfer.rs`).
     TimeoutNow,
     /// A follower asks for the read index for one batch of reads (`read.rs`).
     Read {
         /// The follower's number for the batch.
         batch: u64,
     },
-    /// The read index for that batch, or none if the receiver does not lead.
+    /// The answer to `Read`: the read index for the batch, or `None` if the answering peer is not the leader.
     ReadReply {
         /// The follower's number for the batch.
         batch: u64,
         /// The read index.
         index: Option<Index>,
     },
-    /// Follows a heartbeat: the leader is idle, and sends the next heartbeat later than usual (`idle.rs`).
+    /// Sent after a heartbeat if the leader is idle. The next heartbeat will come later than usual (`idle.rs`).
     Idle,
 }
 
@@ -127,7 +128,7 @@ mod tests {
 
     /// Peers exchange envelopes as MessagePack with field names; the encoding must lose nothing.
     #[test]
-    fn an_envelope_survives_the_wire() {
+    fn an_envelope_is_unchanged_after_encoding_and_decoding() {
         let configuration = Configuration {
             voters: [PeerId(1), PeerId(u64::MAX)].into(),
             contacts: [(PeerId(1), Bytes::from_static(b"\xff\x00"))].into(),
@@ -177,8 +178,8 @@ mod tests {
                 message,
             };
             let bytes = rmp_serde::to_vec_named(&envelope).unwrap();
-            let back: Envelope = rmp_serde::from_slice(&bytes).unwrap();
-            assert_eq!(back, envelope);
+            let decoded: Envelope = rmp_serde::from_slice(&bytes).unwrap();
+            assert_eq!(decoded, envelope);
         }
     }
 }

@@ -1,18 +1,22 @@
 //! Raft consensus as a pure state machine: `step(input, now) → Ready`.
 //!
-//! It does no I/O: no async, sockets, clocks or disk, and payloads are opaque bytes. A peer is one *incarnation* of a
-//! process. Its id is drawn at process start and never reused, so a server never restarts here: it stops, and a new one
-//! joins (src/README.md, "Why it is safe without a disk").
+//! This code (the *core*) does no I/O: it uses no async, sockets, clocks or disk, and payloads are opaque bytes.
+//!
+//! A peer is one *incarnation* of a process, i.e. one run from start to exit. A peer's id is chosen at random when the
+//! process starts, and is never reused. So a peer never restarts: the old peer stops, and a new peer joins
+//! (src/README.md, "Why it is safe without a disk").
 //!
 //! - `node.rs`: the peer [`Raft`] and its step function. The rules are `impl Raft` blocks in `election.rs`,
 //!   `replication.rs`, `read.rs`, `snapshot.rs`, `membership.rs`, `transfer.rs` and `idle.rs`.
 //! - `log.rs`, `progress.rs`, `leadership.rs`, `pending_reads.rs`, `incoming.rs`: the data that the rules work on.
 //!   `quorum.rs` counts votes.
-//! - `membership_plan.rs`: which membership change to propose next. The leader's actor calls it, not the core.
+//! - `membership_plan.rs`: which membership change to propose next. The core does not call this code; the leader's
+//!   actor does.
 //! - `recovery.rs`: whether a cluster that lost its majority may start a new epoch, with new peers.
 //! - `show.rs` and getters such as [`Raft::log`]: for the simulation's checkers and traces (`sim/src/core`).
 //!
-//! Followers do not forward proposals (their caller does), and there are no lease reads, because these trust clocks.
+//! The core does not forward a follower's proposals to the leader; the core's caller does that. There are no lease
+//! reads, because leases depend on accurate clocks.
 
 mod election;
 mod idle;

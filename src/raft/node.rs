@@ -20,12 +20,12 @@ use super::types::{
     PeerId, Ready, Rejected, Role, Start, Status, Term, Usage,
 };
 
-/// For members that answer but lag, the leader keeps this many times the usual bytes of log, plus the size of the
-/// snapshot being sent. If a member lags further, sending a new snapshot is cheaper.
+/// A leader keeps extra log entries for members that answer but lag. The limit is this factor times
+/// `Config::log_bytes_kept`, plus the size of the snapshot being sent. For a longer lag, a new snapshot is cheaper.
 const LAGGING_LOG_BYTES_FACTOR: usize = 4;
 
-/// No cluster reaches this term: that would take an election per nanosecond for 292 years. A message with a higher term
-/// is forged or damaged, and following it could make the term overflow to 0.
+/// No cluster reaches this term, even with one election per nanosecond for 292 years. A message with a higher term is
+/// forged or damaged. Adopting its term could make the term overflow to 0.
 const TERM_MAX: Term = Term::MAX / 2;
 
 /// A peer's role, with the data that it needs only in that role.
@@ -42,8 +42,8 @@ pub(super) enum RoleState {
 ///
 /// Invariants:
 /// - the term never decreases, and `vote` is given at most once in a term;
-/// - `leader` is this peer exactly while it leads;
-/// - `deadline` is when a voter that does not lead will start an election (again).
+/// - `leader` is this peer's own id if and only if this peer is the leader;
+/// - on a voter that is not the leader, `deadline` is the time when it starts its next election.
 #[derive(Clone, Debug)]
 pub struct Raft {
     pub(super) config: Config,
@@ -52,10 +52,11 @@ pub struct Raft {
     pub(super) role: RoleState,
     pub(super) leader: Option<PeerId>,
     pub(super) leader_heard_at: Duration,
-    /// The pause that the leader announced in its last message (`idle.rs`); zero if it announced none.
+    /// The extra time until the next heartbeat, as announced by an idle leader in its last message (`idle.rs`). Zero if
+    /// the leader announced no pause.
     pub(super) leader_pause: Duration,
-    /// Until this time, messages from this term's leader do not restore it as leader, because its process was reported
-    /// gone.
+    /// Set when the leader's process is reported gone. Until this time, delayed messages from that leader do not make
+    /// it this peer's leader again.
     pub(super) ignore_leader_until: Duration,
     pub(super) deadline: Duration,
     pub(super) log: Log,
@@ -63,7 +64,7 @@ pub struct Raft {
     pub(super) incoming: Option<Incoming>,
     pub(super) counters: Counters,
     pub(super) now: Duration,
-    /// Time of the last tick. Ticks must come even while messages keep arriving, because some work is done only then.
+    /// Time of the last tick. Ticks must come even while messages keep arriving, because some work is done only at ticks.
     last_tick_at: Duration,
     entropy: StdRng,
 }
@@ -71,8 +72,8 @@ pub struct Raft {
 impl Raft {
     /// A new peer. `id` must never have been used before.
     ///
-    /// An initial voter may start an election within the first election timeout. A single voter does so at its first
-    /// tick.
+    /// An initial voter may start an election within the first election timeout. If it is the only voter, it starts the
+    /// election at its first tick.
     pub fn new(
         config: Config,
         id: PeerId,
@@ -151,9 +152,10 @@ impl Raft {
         std::mem::take(&mut self.out.ready)
     }
 
-    /// When the caller should next send [`Input::Tick`]: at most a heartbeat after the last one, or an idle heartbeat in
-    /// an idle cluster. Any step may make this time earlier. With ticks at this time, elections are as fast as their
-    /// random delays allow; a tick every half heartbeat is just as safe.
+    /// When the caller should next send [`Input::Tick`]. This time is at most one heartbeat after the last tick, or one
+    /// `Config::idle_heartbeat` in an idle cluster. Any step may make this time earlier.
+    ///
+    /// Ticks at exactly this time give the fastest elections. A fixed tick every half heartbeat is just as safe.
     pub fn deadline(&self) -> Duration {
         let next = match &self.role {
             RoleState::Leader(leadership) => leadership.heartbeat_at,
@@ -219,7 +221,7 @@ impl Raft {
         self.out.term
     }
 
-    /// The leader it follows, or itself.
+    /// The current leader as far as this peer knows, which may be this peer itself.
     pub fn leader(&self) -> Option<PeerId> {
         self.leader
     }
@@ -274,7 +276,7 @@ impl Raft {
     }
 
     /// Accepts the leader of the current term and restarts the election timeout. Does nothing if that leader's process
-    /// was just reported gone: its late messages are still handled, but do not restore it as leader.
+    /// was just reported gone. Delayed messages from such a leader are still handled, but this peer does not follow it.
     pub(super) fn follow(&mut self, leader: PeerId) {
         assert!(
             !matches!(self.role, RoleState::Leader(_)),
@@ -368,8 +370,8 @@ impl Raft {
                 matched: 0,
                 round: 0,
             },
-            // Peers of earlier terms may answer a pre-vote too, because it changes no term. The reply names the term it
-            // is for.
+            // A pre-vote changes no term, so a valid reply may come from a peer in an earlier term. The field `term`
+            // says for which term the pre-vote was requested.
             Message::PreVoteReply { term, granted } => {
                 return self.on_pre_vote_reply(envelope.from, term, granted);
             }

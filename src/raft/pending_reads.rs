@@ -1,4 +1,5 @@
-//! The reads that wait for a read index, on the leader and on a follower. The rules are in `read.rs`.
+//! The reads that wait for a read index, on the leader and on a follower. The *read index* is the log index that a peer
+//! must have applied before it may serve the read. The rules are in `read.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,21 +9,21 @@ use super::types::{Index, PeerId, Tag};
 /// Reads that wait for a read index.
 #[derive(Clone, Debug, Default)]
 pub struct Readers {
-    /// Reads of this peer's own callers.
+    /// Reads that were requested on the leader itself.
     pub own: Vec<Tag>,
     /// The newest batch of each follower. A follower has only one batch in progress and may repeat its request. So a
     /// newer batch replaces an older one, and a repeated request is answered once.
     pub batches: BTreeMap<PeerId, u64>,
 }
 
-/// A read round in progress.
+/// A read round in progress. In a round, the leader confirms with a quorum that it is still the leader.
 #[derive(Clone, Debug)]
 pub struct Round {
-    /// Its number; a quorum must return this number or a later one.
+    /// The round's number. The round ends when a quorum has replied with this number or a higher one.
     pub number: u64,
-    /// The commit index when it began.
+    /// The commit index when the round began.
     pub index: Index,
-    /// The reads that it serves.
+    /// The reads that this round answers.
     pub readers: Readers,
 }
 
@@ -34,7 +35,7 @@ pub struct Forwarding {
     /// Reads for the next batch.
     pub waiting: Vec<Tag>,
     /// The batch that the leader has not answered yet.
-    pub asked: Option<SentBatch>,
+    pub sent_batch: Option<SentBatch>,
 }
 
 /// The batch of reads that a follower has sent to the leader.
@@ -51,12 +52,12 @@ pub struct SentBatch {
 impl Forwarding {
     /// Number of reads that wait, whether or not the leader has been asked.
     pub fn waiting(&self) -> usize {
-        self.waiting.len() + self.asked.as_ref().map_or(0, |asked| asked.tags.len())
+        self.waiting.len() + self.sent_batch.as_ref().map_or(0, |sent_batch| sent_batch.tags.len())
     }
 }
 
 impl Readers {
-    /// Number of own reads plus number of batches.
+    /// Number of the leader's own reads plus number of the followers' batches.
     pub(super) fn len(&self) -> usize {
         self.own.len() + self.batches.len()
     }

@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use super::types::{Config, Index, PeerProgress, Snapshot};
 
-/// Catch-up rounds must have been quick for this long before a member counts as caught up.
+/// A member counts as caught up when all its catch-up rounds (see [`CatchUp`]) have been quick for this long.
 const CAUGHT_UP_DELAY: Duration = Duration::from_secs(1);
 
 /// How entries are sent to a member.
 #[derive(Clone, Debug)]
 pub enum State {
-    /// The leader does not know yet where the logs match. It sends one append at a time, and repeats it at every
-    /// heartbeat.
+    /// The leader does not know yet where the logs match. The leader sends one append at a time, and repeats that append
+    /// at every heartbeat.
     Probe {
         /// Whether an append is in flight.
         sent: bool,
     },
-    /// The logs match up to `matched`. Appends are sent without waiting for answers, within the window.
+    /// The logs match up to `matched`. Appends are sent without waiting for answers, as far as [`Progress::window`] allows.
     Replicate,
     /// The next entry that the member needs is no longer in the log, so it receives a snapshot.
     Snapshot(Transfer),
@@ -32,13 +32,14 @@ pub enum State {
 /// Invariant: `acked ≤ sent`, both counted in pieces.
 #[derive(Clone, Debug)]
 pub struct Transfer {
-    /// The snapshot. None before the state machine provides one, and after a long silence of the member.
+    /// The snapshot. `None` until the state machine provides one, and again after the member was silent for a long time.
     pub snapshot: Option<Arc<Snapshot>>,
     /// Pieces that the member has received without a gap.
     pub acked: u64,
     /// Pieces sent.
     pub sent: u64,
-    /// The member's last report, even if it is less than `acked`: the transfer resumes there after a silence.
+    /// The number of pieces that the member last reported, which may be less than `acked`. After a silence, the transfer
+    /// resumes from this piece.
     pub reported: u64,
     /// When `acked` last grew, or when the pieces after it were last assumed lost.
     pub progressed_at: Duration,
@@ -46,26 +47,26 @@ pub struct Transfer {
 
 /// Replication progress of one member.
 ///
-/// Invariants: `matched < next`; `inflight` is in ascending order; `inflight_bytes` is its sum; `inflight` is empty
-/// unless the state is [`State::Replicate`].
+/// Invariants: `matched < next`; `inflight` is in ascending order; `inflight_bytes` is the sum of the sizes in
+/// `inflight`; `inflight` is empty unless the state is [`State::Replicate`].
 #[derive(Clone, Debug)]
 pub struct Progress {
     /// The highest index known to match the leader's log.
     pub matched: Index,
     /// The next index to send.
     pub next: Index,
-    /// The highest commit index sent to it.
+    /// The highest commit index sent to the member.
     pub commit_sent: Index,
     /// The newest read round that the member has answered.
     pub round: u64,
-    /// The newest read round sent to it.
+    /// The newest read round sent to the member.
     pub round_sent: u64,
-    /// Time of its last message in this term. Initially: when this leader was elected or added the member.
-    pub heard: Duration,
-    /// The end of the last pause that the leader announced to it (`idle.rs`). No message is expected before that.
+    /// Time of the member's last message in this term. Initially: when this leader was elected or added the member.
+    pub heard_at: Duration,
+    /// The end of the last idle pause that the leader announced (`idle.rs`). No message is expected before this time.
     pub paused_until: Duration,
-    /// When its process was last reported gone.
-    gone: Option<Duration>,
+    /// When the member's process was last reported gone.
+    gone_at: Option<Duration>,
     /// How entries are sent.
     pub state: State,
     inflight: VecDeque<(Index, usize)>,
@@ -73,16 +74,17 @@ pub struct Progress {
     catch_up: CatchUp,
 }
 
-/// Catch-up rounds (dissertation 4.2.1). A round ends when the member has all entries that the leader had at its start.
+/// Catch-up rounds (dissertation 4.2.1). A round ends when the member has all entries that the leader had when the
+/// round started. A round is *quick* if it takes less than an election timeout.
 #[derive(Clone, Debug)]
 struct CatchUp {
     target: Index,
-    started: Duration,
+    started_at: Duration,
     quick_since: Option<Duration>,
 }
 
 impl Progress {
-    /// A new member's progress. It assumes that the member has all entries up to `last`, the leader's last index.
+    /// A new member's progress. Assumes that the member has all entries up to `last`, the leader's last index.
     pub fn new(last: Index, now: Duration) -> Self {
         Self {
             matched: 0,
@@ -90,38 +92,38 @@ impl Progress {
             commit_sent: 0,
             round: 0,
             round_sent: 0,
-            heard: now,
+            heard_at: now,
             paused_until: Duration::ZERO,
-            gone: None,
+            gone_at: None,
             state: State::Probe { sent: false },
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             catch_up: CatchUp {
                 target: last,
-                started: now,
+                started_at: now,
                 quick_since: None,
             },
         }
     }
 
-    /// Time since its last message, or since the end of the leader's pause if that is later.
-    pub fn silent(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.heard.max(self.paused_until))
+    /// Time since the member's last message, or since the end of the leader's idle pause if the pause ended later.
+    pub fn silent_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.heard_at.max(self.paused_until))
     }
 
-    /// True if it has answered recently, and also since the leader's last pause began.
+    /// True if the member is replicating, has answered recently, and has answered since the last idle pause began.
     pub fn is_responsive(&self, config: &Config, now: Duration) -> bool {
         matches!(self.state, State::Replicate)
-            && self.heard + config.idle_pause() >= self.paused_until
-            && self.silent(now) < config.election_timeout / 2
+            && self.heard_at + config.idle_pause() >= self.paused_until
+            && self.silent_for(now) < config.election_timeout / 2
     }
 
     /// How long the current catch-up round has taken, without the leader's pause.
     fn round_time(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.catch_up.started.max(self.paused_until))
+        now.saturating_sub(self.catch_up.started_at.max(self.paused_until))
     }
 
-    /// Append messages, and bytes of entries, in flight to it.
+    /// The number of append messages in flight to the member, and the bytes of their entries.
     pub fn inflight(&self) -> (usize, usize) {
         (self.inflight.len(), self.inflight_bytes)
     }
@@ -190,17 +192,17 @@ impl Progress {
 
     /// Records that the member's process is gone: messages in flight will not arrive.
     pub fn on_unreachable(&mut self, now: Duration) {
-        self.gone = Some(now);
+        self.gone_at = Some(now);
         match &mut self.state {
             State::Snapshot(transfer) => transfer.sent = transfer.acked,
             State::Probe { .. } | State::Replicate => self.become_probe(),
         }
     }
 
-    /// Whether its process was reported gone and it has sent nothing since. Messages sent before the report may arrive
-    /// later, so messages within one heartbeat do not prove that it is alive.
+    /// Whether the member's process was reported gone and has sent nothing since. A message that arrives within one
+    /// heartbeat after the report does not count, because it may have been sent before the report.
     fn is_gone(&self, heartbeat: Duration) -> bool {
-        self.gone.is_some_and(|gone| self.heard < gone + heartbeat)
+        self.gone_at.is_some_and(|gone_at| self.heard_at < gone_at + heartbeat)
     }
 
     /// Discards what is in flight and starts again after the last index known to match.
@@ -214,7 +216,8 @@ impl Progress {
         self.reset_state(State::Snapshot(Transfer::new(now)));
     }
 
-    /// True while the member keeps up: its last and its current round took less than `round_timeout`, for at least 1 s.
+    /// True if the member's catch-up rounds have taken less than `round_timeout` for at least 1 s, including the current
+    /// round.
     pub fn caught_up(&self, round_timeout: Duration, now: Duration) -> bool {
         self.round_time(now) < round_timeout
             && self
@@ -245,7 +248,7 @@ impl Progress {
         };
         PeerProgress {
             matched: self.matched,
-            silent: self.silent(now),
+            silent: self.silent_for(now),
             gone: self.is_gone(config.heartbeat),
             caught_up: self.caught_up(config.election_timeout, now),
             snapshot,
@@ -279,7 +282,7 @@ impl Progress {
         }
         // If the round took too long, `on_tick` has already ended the series.
         round.quick_since.get_or_insert(now);
-        (round.target, round.started) = (last, now);
+        (round.target, round.started_at) = (last, now);
     }
 }
 
@@ -287,7 +290,7 @@ impl Progress {
 mod tests {
     use super::*;
 
-    const ROUND: Duration = Duration::from_millis(500);
+    const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
     fn at(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -310,7 +313,7 @@ mod tests {
         let mut progress = replicating();
         assert_eq!(progress.window(&config), Some(80));
         progress.on_sent(11, 70);
-        assert_eq!(progress.window(&config), Some(30), "bytes left");
+        assert_eq!(progress.window(&config), Some(30), "30 bytes should be left");
         progress.on_sent(12, 10);
         assert_eq!(
             progress.window(&config),
@@ -324,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_goes_back_to_the_matched_index() {
+    fn a_refusal_restarts_sending_after_the_matched_index() {
         let mut progress = replicating();
         progress.on_sent(11, 1);
         progress.on_sent(12, 1);
@@ -335,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_skips_back_to_the_agreement_and_ignores_old_answers() {
+    fn a_refused_probe_moves_back_to_the_hint_and_ignores_old_answers() {
         let mut progress = Progress::new(10, at(0));
         assert!(!progress.on_refused(7, 3));
         assert!(progress.on_refused(10, 3));
@@ -355,32 +358,32 @@ mod tests {
         assert!(!progress.is_gone(HEARTBEAT));
         progress.on_unreachable(at(100));
         assert!(progress.is_gone(HEARTBEAT));
-        progress.heard = at(149);
+        progress.heard_at = at(149);
         assert!(
             progress.is_gone(HEARTBEAT),
             "the message may be a delayed one"
         );
-        progress.heard = at(150);
+        progress.heard_at = at(150);
         assert!(!progress.is_gone(HEARTBEAT));
     }
 
     #[test]
-    fn caught_up_needs_quick_rounds_for_a_second() {
+    fn a_member_is_caught_up_after_one_second_of_quick_rounds() {
         let mut progress = replicating();
         progress.on_matched(11, 0, 11, at(0));
         for millis in (50..=950).step_by(50) {
-            progress.on_tick(ROUND, at(millis));
+            progress.on_tick(ROUND_TIMEOUT, at(millis));
             progress.on_matched(11, 0, 11, at(millis));
-            assert!(!progress.caught_up(ROUND, at(millis)));
+            assert!(!progress.caught_up(ROUND_TIMEOUT, at(millis)));
         }
         progress.on_matched(11, 0, 11, at(1_000));
-        assert!(progress.caught_up(ROUND, at(1_000)));
-        assert!(!progress.caught_up(ROUND, at(1_500)), "silent too long");
-        progress.on_tick(ROUND, at(1_500));
+        assert!(progress.caught_up(ROUND_TIMEOUT, at(1_000)));
+        assert!(!progress.caught_up(ROUND_TIMEOUT, at(1_500)), "silent too long");
+        progress.on_tick(ROUND_TIMEOUT, at(1_500));
         progress.on_matched(11, 0, 11, at(1_510));
         assert!(
-            !progress.caught_up(ROUND, at(1_510)),
-            "the second starts again"
+            !progress.caught_up(ROUND_TIMEOUT, at(1_510)),
+            "the one-second wait should start again"
         );
     }
 }

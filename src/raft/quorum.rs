@@ -76,8 +76,8 @@ fn has_majority(voters: &BTreeSet<PeerId>, said_yes: impl Fn(PeerId) -> bool) ->
     voters.iter().filter(|peer| said_yes(**peer)).count() >= majority(voters.len())
 }
 
-/// The highest index that a majority of these voters has reached. Quadratic, but without allocation; there are only 3
-/// or 5 voters.
+/// The highest index that a majority of these voters has reached. The algorithm allocates nothing. It takes quadratic
+/// time, which is fine for 3 or 5 voters.
 fn quorum_index(voters: &BTreeSet<PeerId>, matched: impl Fn(PeerId) -> Index) -> Index {
     voters
         .iter()
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn joint_needs_both_halves() {
+    fn a_joint_quorum_needs_majorities_of_the_old_and_the_new_voters() {
         let joint = configuration(&[1, 2, 3], &[3, 4, 5]);
         assert!(!joint.is_quorum(|peer| peer.0 <= 3));
         assert!(joint.is_quorum(|peer| [2, 3, 4].contains(&peer.0)));

@@ -1,16 +1,19 @@
 //! Linearizable reads without log entries: ReadIndex (dissertation 6.4), in batches.
 //!
-//! Every append carries the number of the leader's current read round, and every answer returns it. When a quorum has
-//! returned it, no other peer led when the round began, so reads are safe at the commit index of that moment. Only one
-//! round is in progress at a time, and it serves all reads that came before it. In the same way a follower has only one
-//! batch of reads at its leader. There are no lease reads, because they would trust clocks.
+//! The leader confirms its leadership in numbered *read rounds*. Every append carries the number of the current round,
+//! and every answer repeats that number. When a quorum has repeated the number, no other peer was the leader when the
+//! round began. So reads are safe at the commit index of that moment.
+//!
+//! Only one round is in progress at a time. A round serves all reads that arrived before it began. Similarly, a follower
+//! sends only one batch of reads to its leader at a time. There are no lease reads, because leases depend on clocks.
 
 use super::message::Message;
 use super::node::{Raft, RoleState};
 use super::pending_reads::{Round, SentBatch};
 use super::types::{Index, PeerId, Rejected, Tag};
 
-/// Maximum reads that wait for a round or for the leader's answer; more are refused. About 1 MiB of memory.
+/// The maximum number of reads that wait for a round or for the leader's answer. Further reads are refused. This many
+/// reads take about 1 MiB of memory.
 const READS_WAITING_MAX: usize = 65_536;
 
 impl Raft {
@@ -49,11 +52,11 @@ impl Raft {
         if batch != self.forwarding.batch {
             return;
         }
-        let Some(asked) = self.forwarding.asked.take() else {
+        let Some(sent_batch) = self.forwarding.sent_batch.take() else {
             return;
         };
         let answer = index.ok_or_else(|| self.not_leader());
-        let reads = asked.tags.into_iter().map(|tag| (tag, answer.clone()));
+        let reads = sent_batch.tags.into_iter().map(|tag| (tag, answer.clone()));
         self.out.ready.reads.extend(reads);
         self.forward_reads();
     }
@@ -61,15 +64,15 @@ impl Raft {
     /// Asks the leader again if it has not answered within a heartbeat. After an election timeout the reads fail.
     pub(super) fn retry_forwarded_reads(&mut self) {
         let (now, leader) = (self.now, self.leader);
-        let Some(asked) = &mut self.forwarding.asked else {
+        let Some(sent_batch) = &mut self.forwarding.sent_batch else {
             return;
         };
-        if now.saturating_sub(asked.first_sent_at) >= self.config.election_timeout {
+        if now.saturating_sub(sent_batch.first_sent_at) >= self.config.election_timeout {
             self.fail_forwarded_reads();
         } else if let Some(leader) = leader
-            && now.saturating_sub(asked.last_sent_at) >= self.config.heartbeat
+            && now.saturating_sub(sent_batch.last_sent_at) >= self.config.heartbeat
         {
-            asked.last_sent_at = now;
+            sent_batch.last_sent_at = now;
             let batch = self.forwarding.batch;
             self.out.send(leader, Message::Read { batch });
         }
@@ -78,31 +81,33 @@ impl Raft {
     /// Fails all forwarded reads, because the leader has changed or does not answer.
     pub(super) fn fail_forwarded_reads(&mut self) {
         let refusal = self.not_leader();
-        let asked = self.forwarding.asked.take();
+        let sent_batch = self.forwarding.sent_batch.take();
         let waiting = std::mem::take(&mut self.forwarding.waiting);
-        let tags = asked.into_iter().flat_map(|asked| asked.tags);
+        let tags = sent_batch.into_iter().flat_map(|sent_batch| sent_batch.tags);
         for tag in tags.chain(waiting) {
             self.out.ready.reads.push((tag, Err(refusal.clone())));
         }
     }
 
-    /// Fails the reads of this peer's callers, because it no longer leads. Followers notice the change by themselves.
+    /// Fails the reads that were requested on this peer, because this peer is no longer the leader. Followers are not
+    /// told about their batches, because they notice the change of leader by themselves.
     pub(super) fn fail_leader_reads(&mut self) {
         let Some(leadership) = self.leadership() else {
             return;
         };
-        let asked = leadership
+        let current_reads = leadership
             .current_round
             .take()
             .map(|round| round.readers.own);
-        let readers = std::mem::take(&mut leadership.readers).own;
-        for tag in asked.into_iter().flatten().chain(readers) {
+        let queued_reads = std::mem::take(&mut leadership.readers).own;
+        for tag in current_reads.into_iter().flatten().chain(queued_reads) {
             let refusal = Rejected::NotLeader { leader: None };
             self.out.ready.reads.push((tag, Err(refusal)));
         }
     }
 
-    /// Finishes the round if a quorum has answered it, then starts the next. A single voter needs no answers.
+    /// Finishes the current round if a quorum has answered, then starts the next round. A leader that is the only voter
+    /// needs no answers, so it finishes the new round at once.
     pub(super) fn advance_reads(&mut self) {
         self.finish_round();
         if self.begin_round() {
@@ -119,7 +124,7 @@ impl Raft {
         // A new leader knows what is committed only after it has committed an entry of its own term.
         if leadership.current_round.is_some()
             || leadership.readers.len() == 0
-            || commit < leadership.first
+            || commit < leadership.first_index
         {
             return false;
         }
@@ -137,11 +142,11 @@ impl Raft {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
         };
-        let Some(asked) = &leadership.current_round else {
+        let Some(round) = &leadership.current_round else {
             return;
         };
         let (configuration, id) = (self.log.configuration(), self.out.id);
-        if !leadership.is_quorum(configuration, id, |peer| peer.round >= asked.number) {
+        if !leadership.is_quorum(configuration, id, |peer| peer.round >= round.number) {
             return;
         }
         let Some(Round { index, readers, .. }) = leadership.current_round.take() else {
@@ -160,11 +165,11 @@ impl Raft {
         let Some(leader) = self.leader else {
             return;
         };
-        if self.forwarding.asked.is_some() || self.forwarding.waiting.is_empty() {
+        if self.forwarding.sent_batch.is_some() || self.forwarding.waiting.is_empty() {
             return;
         }
         self.forwarding.batch += 1;
-        self.forwarding.asked = Some(SentBatch {
+        self.forwarding.sent_batch = Some(SentBatch {
             tags: std::mem::take(&mut self.forwarding.waiting),
             first_sent_at: self.now,
             last_sent_at: self.now,

@@ -1,38 +1,41 @@
 //! Recovery after the loss of a majority: whether it may begin, which members survive, and which log wins.
 //!
-//! Pure functions. The coordinator (`src/actors/recovery.rs`) asks every node it knows, [`plan_recovery`] judges the
-//! answers, and an operator confirms the plan. Silence never proves that a peer is dead; that takes [`Evidence`].
+//! These are pure functions. The coordinator (`src/actors/recovery.rs`) asks every node that it knows for a report.
+//! [`plan_recovery`] makes a plan from the reports, and an operator confirms the plan. Silence never proves that a peer
+//! is dead; only [`Evidence`] does.
 //!
-//! **The protocol.** A recovery ends epoch g and starts a later epoch p. Every survivor of g *promises* p to one
-//! winner. From then on the survivor takes no part in g: it does not vote, append or answer. It also never promises p
-//! or an earlier epoch again. When all survivors have promised, the winner, and no other peer, starts p. The winner is
-//! the only voter, and its whole log is the initial state.
+//! **The protocol.** An *epoch* is the life of a cluster between two recoveries. A recovery ends epoch g and starts a
+//! later epoch p. The *winner* is the survivor with the most complete log.
 //!
-//! The survivors are the members that are not proven dead. There can be one more: a peer that the newest configuration
-//! removed, such as the leader that committed it. That peer counts as a survivor, and must promise too, if at least one
-//! member survives and no surviving member's log is as complete as its own.
+//! Every survivor of g *promises* (p, winner): it agrees that only this winner may start p. From then on the survivor
+//! takes no part in g: it does not vote, append or answer. It also never promises p or an earlier epoch again. When all
+//! survivors have promised, the winner starts p. The winner is the only voter, and its whole log is the initial state.
 //!
-//! **Why an epoch has only one winner.** Assume that W and another peer V both start p. Before W started p, every
-//! member in its plan that was not proven dead had promised (p, W), including W itself.
-//! - If V is a member of the newest configuration in W's plan, V had promised (p, W) too, because dead peers start
-//!   nothing. But a peer promises an epoch to one winner only. (The next paragraph covers configurations made without
-//!   these members.)
-//! - If that configuration removed V, V's plan had a survivor among the members. That survivor promised (p, V), so it
-//!   refused W's request, or it was W itself.
+//! The survivors are the members that are not proven dead. There can be one more survivor: a peer that the newest
+//! configuration removed, such as the leader that committed that configuration. The removed peer counts as a survivor
+//! if at least one member survives, and the removed peer's log is more complete than every surviving member's log.
 //!
-//! A delayed earlier attempt does no harm either, because a plan's epoch is higher than all epochs that its survivors
-//! have promised or belong to. A winner of p that has not started it yet, and takes part in a plan for p + 1, never
-//! starts p. One that has started p refuses the promise. So an attempt that was broken off needs no repair: the next
-//! one uses a higher epoch, and may choose a better log.
+//! **Why an epoch has only one winner.** Assume that two peers, W and V, both start p. Before W started p, every
+//! member in W's plan that was not proven dead had promised (p, W), including W itself. There are two cases:
+//! - V is a member of the newest configuration in W's plan. V was not dead, because V started p. So V had promised
+//!   (p, W) as well as (p, V). But a peer promises an epoch to one winner only. ("Why epoch g is over" covers
+//!   configurations that were made without these members.)
+//! - That configuration removed V. Then V's plan had a surviving member, which promised (p, V). That member cannot
+//!   also have promised (p, W), even if the member was W itself.
+//!
+//! A delayed earlier attempt does no harm either. A plan's epoch is higher than all epochs that the plan's survivors
+//! have promised or belong to. Suppose that the winner of p is asked to promise p + 1. If the winner has not started p
+//! yet, it promises, and never starts p. If the winner has started p, it refuses. So an aborted attempt needs no repair:
+//! the next attempt uses a higher epoch, and may choose a better log.
 //!
 //! **Why epoch g is over.** To commit an entry in g, a leader needs a quorum of some configuration. If the winner's log
-//! has that configuration, its members have promised or are dead. Otherwise, peers that are now proven dead created
-//! that configuration later, and the cluster continued without these survivors. There is only one protection against
-//! that case: the coordinator asks every node that it can reach, and gives up if one of them has a leader of this
-//! cluster.
+//! has that configuration, all members of the configuration have promised or are dead, so there is no quorum.
+//! Otherwise the configuration is newer. Peers that are now proven dead created it, and the cluster continued without
+//! these survivors. There is only one protection against that case: the coordinator asks every node that it can reach,
+//! and gives up if any node has a leader of this cluster.
 //!
-//! All this depends on correct evidence. If an operator declares living peers dead, the cluster may continue in two
-//! halves until they meet. From then on no node follows the lower epoch.
+//! These guarantees depend on correct evidence. If an operator declares living peers dead, the cluster may split into
+//! two halves that both continue. Once the halves reach each other again, no node follows the lower epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -43,8 +46,8 @@ use serde::{Deserialize, Serialize};
 use super::node::Raft;
 use super::types::{ClusterId, Configuration, Entry, Index, PeerId, Term};
 
-/// How far a peer's log reaches. The order decides which log wins: later epochs first, then as elections compare logs
-/// (dissertation 3.6.1).
+/// Where a peer's log ends. The log with the greatest `Position` wins. Epochs are compared first, then terms and
+/// indexes as in an election (dissertation 3.6.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     /// The epoch in which the log was written.
@@ -73,7 +76,7 @@ pub struct RaftSummary {
     pub cluster: ClusterId,
     /// The highest epoch that it has promised; its own epoch if it never promised one.
     pub promised: u64,
-    /// Whether it has promised a later epoch, and so takes no more part in its own.
+    /// Whether the peer has promised a later epoch, and so takes no more part in its current epoch.
     pub frozen: bool,
     /// Whether it follows a leader, or leads.
     pub hears_leader: bool,
@@ -90,12 +93,12 @@ pub struct RaftSummary {
 /// A node's answer to the recovery coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryReport {
-    /// The incarnation that answered.
+    /// The id of the peer that answered.
     pub id: PeerId,
     /// The process that answered.
     pub process: ProcessInfo,
-    /// How to reach it, in the form used in configurations. It may be missing in the newest one: see
-    /// [`RecoveryPlan::members`].
+    /// How to reach the peer, in the form of `Configuration::contacts`. The report carries the contact because the
+    /// newest configuration may have removed the peer: see [`RecoveryPlan::members`].
     #[serde(default)]
     pub contact: Bytes,
     /// Whether it is coordinating a recovery itself.
@@ -107,12 +110,12 @@ pub struct RecoveryReport {
 /// Why it is certain that a member is dead and will never answer again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Evidence {
-    /// Another incarnation with the same name answers on the same machine, at the same address.
+    /// A new process with the same name answers on the same machine, at the same address.
     Superseded {
-        /// That incarnation.
+        /// The id of the new process.
         by: PeerId,
     },
-    /// The cloud reports that this boot of its machine has ended.
+    /// The cloud reports that the member's machine has stopped since the member started.
     Cloud,
     /// An operator confirms it.
     Operator,
@@ -137,7 +140,7 @@ pub enum MemberState {
     Dead(Evidence),
 }
 
-/// A member of the cluster that is recovered. The plan must know whether each of them survived.
+/// A member of the cluster that is being recovered. The plan must know for every member whether it survived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberReport {
     /// The process.
@@ -159,12 +162,12 @@ pub struct RecoveryPlan {
     pub epoch: u64,
     /// The peer whose log wins.
     pub winner: PeerId,
-    /// How far its log reaches.
+    /// Where the winner's log ends.
     pub position: Position,
     /// A term that no survivor has exceeded; the terms of the new epoch come after it.
     pub term: Term,
-    /// Every member of the newest configuration. Also the winner, if that configuration removed it but no surviving
-    /// member has its last entries.
+    /// Every member of the newest configuration. If that configuration removed the winner, the winner is listed too.
+    /// A removed peer can win when no surviving member has that peer's last entries.
     pub members: BTreeMap<PeerId, MemberReport>,
 }
 
@@ -268,24 +271,24 @@ pub enum RecoveryRefused {
 ///
 /// - `reports` has the reports, keyed by the queried address.
 /// - `processes` has every member that the reports name.
-/// - `gone` has the members that the cloud reports as gone.
-/// - `dead` has the names that the operator declared dead.
+/// - `gone_in_cloud` has the members that the cloud reports as gone.
+/// - `declared_dead` has the names that the operator declared dead.
 pub fn plan_recovery(
-    own: PeerId,
+    own_id: PeerId,
     reports: &BTreeMap<String, RecoveryReport>,
     processes: &BTreeMap<PeerId, ProcessInfo>,
-    gone: &BTreeSet<PeerId>,
-    dead: &BTreeSet<String>,
+    gone_in_cloud: &BTreeSet<PeerId>,
+    declared_dead: &BTreeSet<String>,
 ) -> Result<RecoveryPlan, RecoveryRefused> {
-    let mut own_summary = reports.values().filter(|report| report.id == own);
+    let mut own_summary = reports.values().filter(|report| report.id == own_id);
     let own_summary = own_summary.find_map(|report| report.summary.as_ref());
     let cluster = own_summary.ok_or(RecoveryRefused::NoReplica)?.cluster.id;
     let evaluation = Evaluation {
-        own,
+        own_id,
         reports,
         processes,
-        gone,
-        dead,
+        gone_in_cloud,
+        declared_dead,
         summaries: reports
             .values()
             .filter_map(|report| Some((report, report.summary.as_ref()?)))
@@ -297,11 +300,11 @@ pub fn plan_recovery(
 }
 
 struct Evaluation<'a> {
-    own: PeerId,
+    own_id: PeerId,
     reports: &'a BTreeMap<String, RecoveryReport>,
     processes: &'a BTreeMap<PeerId, ProcessInfo>,
-    gone: &'a BTreeSet<PeerId>,
-    dead: &'a BTreeSet<String>,
+    gone_in_cloud: &'a BTreeSet<PeerId>,
+    declared_dead: &'a BTreeSet<String>,
     /// Summaries of peers of this cluster.
     summaries: Vec<(&'a RecoveryReport, &'a RaftSummary)>,
 }
@@ -323,8 +326,8 @@ impl Evaluation<'_> {
     }
 
     fn plan(&self) -> Result<RecoveryPlan, RecoveryRefused> {
-        // This log has every committed entry that any of these logs has, because elections choose by the same order. So
-        // its configuration is the newest committed one, or a later one.
+        // Find the most complete log. It has every committed entry that any reported log has, because elections compare
+        // logs in the same way. So this log's configuration is the newest committed configuration, or a later one.
         let newest = self.summaries.iter();
         let newest = newest.max_by_key(|(_, summary)| summary.position);
         let (report, newest) = newest.ok_or(RecoveryRefused::NoReplica)?;
@@ -339,16 +342,16 @@ impl Evaluation<'_> {
             MemberState::Survives(summary) => Some(summary.position),
             MemberState::Dead(_) => None,
         });
-        // If several removed peers qualify, a surviving member's promise decides between them. Without such a member,
-        // two of them could start an epoch.
+        // Add the peer with the most complete log if it was removed, but only if some member survives. That member
+        // promises to one winner only. Without such a member, two removed peers could both start an epoch.
         if survivors
             .max()
             .is_some_and(|reached| reached < newest.position)
         {
             members.insert(report.id, survivor(report, newest, false));
         }
-        let name = || self.name(self.own);
-        if !members.contains_key(&self.own) {
+        let name = || self.name(self.own_id);
+        if !members.contains_key(&self.own_id) {
             return Err(RecoveryRefused::NotMember { name: name() });
         }
         let survivors = members
@@ -362,7 +365,7 @@ impl Evaluation<'_> {
             return Err(RecoveryRefused::NoState);
         }
         let summaries = || self.summaries.iter().map(|(_, summary)| *summary);
-        let promised = summaries().map(|a| a.promised.max(a.cluster.epoch));
+        let promised = summaries().map(|summary| summary.promised.max(summary.cluster.epoch));
         Ok(RecoveryPlan {
             from: ClusterId {
                 id: newest.cluster.id,
@@ -371,7 +374,7 @@ impl Evaluation<'_> {
             epoch: promised.max().unwrap_or_default().saturating_add(1),
             winner,
             position,
-            term: summaries().map(|a| a.term).max().unwrap_or_default(),
+            term: summaries().map(|summary| summary.term).max().unwrap_or_default(),
             members,
         })
     }
@@ -386,7 +389,7 @@ impl Evaluation<'_> {
         process.map_or_else(|| id.to_string(), |process| process.name.clone())
     }
 
-    /// Checks that the voters that answer and may still vote are not a quorum.
+    /// Fails if a quorum of the voters answers and may still vote.
     fn ensure_majority_is_lost(
         &self,
         configuration: &Configuration,
@@ -402,9 +405,9 @@ impl Evaluation<'_> {
         })
     }
 
-    /// Checks that all names the operator declared dead belong to members, and that none of these answers.
+    /// Checks that every name that the operator declared dead belongs to a member, and that no such member answers.
     fn check_declared_dead(&self, configuration: &Configuration) -> Result<(), RecoveryRefused> {
-        for name in self.dead {
+        for name in self.declared_dead {
             let has_name = |id: &PeerId| self.name(*id) == *name;
             let members: Vec<PeerId> = configuration.members().filter(has_name).collect();
             let name = name.clone();
@@ -418,7 +421,7 @@ impl Evaluation<'_> {
         Ok(())
     }
 
-    /// All members and whether they survived. Fails if that is unknown for some of them.
+    /// All members and whether they survived. Fails if a member neither answers nor is proven dead.
     fn members(
         &self,
         configuration: &Configuration,
@@ -465,8 +468,8 @@ impl Evaluation<'_> {
 
     /// The evidence that a member which does not answer is dead.
     fn evidence_of_death(&self, id: PeerId) -> Option<Evidence> {
-        // Cloned machines share an id, and a name may be used twice by mistake. So a process proves that it has
-        // replaced the member only if it has the same name, machine and address.
+        // Cloned machines share a machine id, and a name may be used twice by mistake. So a new process counts as the
+        // member's replacement only if name, machine and address are all the same.
         let successor = self.processes.get(&id).and_then(|process| {
             let report = self.reports.get(&process.address)?;
             (report.id != id && report.process == *process).then_some(report)
@@ -474,11 +477,11 @@ impl Evaluation<'_> {
         if let Some(report) = successor {
             return Some(Evidence::Superseded { by: report.id });
         }
-        if self.gone.contains(&id) {
+        if self.gone_in_cloud.contains(&id) {
             return Some(Evidence::Cloud);
         }
-        // The operator names a member without a known name by its incarnation.
-        let is_declared_dead = self.dead.contains(&self.name(id));
+        // If the member's name is unknown, the operator gives its peer id instead, which `self.name` then returns.
+        let is_declared_dead = self.declared_dead.contains(&self.name(id));
         is_declared_dead.then_some(Evidence::Operator)
     }
 }

@@ -1,9 +1,11 @@
 //! Log replication: propose, send, append, acknowledge, commit.
 //!
-//! An append without entries is both a heartbeat and a consistency check. It names the entry before the next one to
-//! send, so a follower that missed entries refuses it and receives them again. Appends are pipelined, except while the
-//! leader is still searching for the point where a follower's log matches (`progress.rs`). Followers learn the commit
-//! index from the next append or, if there is none, from a `Committed` message that needs no answer.
+//! An append without entries is both a heartbeat and a consistency check. The append names the entry just before the
+//! next entry to send. A follower that missed entries refuses the append, and the leader sends the entries again.
+//!
+//! Appends are pipelined, except while the leader is still searching for the index where a follower's log matches
+//! (`progress.rs`). Followers learn the commit index from the next append. If there is nothing to append, the leader
+//! sends a `Committed` message, which needs no answer.
 
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ use super::progress::{Progress, State};
 use super::types::{Config, Entry, Index, Payload, PeerId, Rejected, Term};
 
 impl Raft {
-    /// Appends the payloads as one batch with consecutive indexes, or returns why it cannot.
+    /// Appends the payloads as one batch with consecutive indexes, or returns the reason why they are rejected.
     pub(super) fn propose(&mut self, payloads: Vec<Bytes>) -> Result<(Index, Term), Rejected> {
         let RoleState::Leader(leadership) = &self.role else {
             return Err(self.not_leader());
@@ -27,7 +29,7 @@ impl Raft {
         }
         let waiting = self.log.uncommitted_bytes();
         let bytes: usize = payloads.iter().map(Bytes::len).sum();
-        // A batch above the limit is accepted if nothing else waits; otherwise it could never be accepted.
+        // A batch above the limit is accepted if no entry is uncommitted. Otherwise the batch could never be accepted.
         if waiting > 0 && waiting + bytes > self.config.uncommitted_bytes_max {
             return Err(Rejected::Overloaded);
         }
@@ -38,8 +40,8 @@ impl Raft {
         Ok((first, self.out.term))
     }
 
-    /// Sends to every member the entries that its window allows. If that does not include the newest read round or
-    /// commit index, sends these too.
+    /// Sends to every member as many entries as its window (the limit on data in flight) allows. Also sends the newest
+    /// read round and commit index, if no append has carried them yet.
     pub(super) fn replicate_all(&mut self) {
         self.for_each_member(|sender| {
             sender.send_entries();
@@ -71,12 +73,12 @@ impl Raft {
         self.pause_if_idle();
     }
 
-    fn for_each_member(&mut self, write: impl Fn(&mut MemberSender<'_>)) {
+    fn for_each_member(&mut self, send: impl Fn(&mut MemberSender<'_>)) {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
         };
         for (peer, progress) in &mut leadership.progress {
-            write(&mut MemberSender {
+            send(&mut MemberSender {
                 peer: *peer,
                 progress,
                 log: &self.log,
@@ -103,7 +105,7 @@ impl Raft {
                 .log
                 .find_match_hint(prev.min(self.log.last()), prev_term);
             let hint = hint.max(self.log.commit());
-            let hint_term = self.log.term(hint).expect("commit ≤ hint ≤ last are kept");
+            let hint_term = self.log.term(hint).expect("the log has all terms from commit to last");
             let refusal = Message::AppendRefused {
                 prev,
                 hint,
@@ -124,7 +126,7 @@ impl Raft {
         let Some(progress) = self.record_reply(from, round) else {
             return;
         };
-        assert!(matched <= last, "followers agree only with what was sent");
+        assert!(matched <= last, "a follower matched beyond the leader's log");
         let was_sending_snapshot = matches!(progress.state, State::Snapshot(_));
         progress.on_matched(matched, base, last, now);
         if was_sending_snapshot && matches!(progress.state, State::Replicate) {
@@ -132,13 +134,13 @@ impl Raft {
         }
     }
 
-    /// During a term the leader's log only grows and this log follows it, so entries acknowledged in this term still
-    /// match.
+    /// Handles `Message::Committed` without a consistency check. No check is needed, because the leader's log only grows
+    /// during a term. So the entries that this follower acknowledged in this term still match the leader's log.
     pub(super) fn on_committed(&mut self, from: PeerId, index: Index) {
         self.follow(from);
         assert!(
             index <= self.log.last(),
-            "only what it acknowledged is said to be committed"
+            "the leader's commit index should be within this follower's log"
         );
         self.log.commit_to(index.max(self.log.commit()));
     }
@@ -163,19 +165,19 @@ impl Raft {
     pub(super) fn record_reply(&mut self, from: PeerId, round: u64) -> Option<&mut Progress> {
         let now = self.now;
         let progress = self.leadership()?.progress.get_mut(&from)?;
-        progress.heard = now;
+        progress.heard_at = now;
         progress.round = progress.round.max(round);
         Some(progress)
     }
 
-    /// Commits the entries that a quorum has, if the last is of this leader's own term (dissertation 3.6.2). True if
-    /// the commit index grew.
+    /// Commits the entries that a quorum has, if the last of these entries is from this leader's own term (dissertation
+    /// 3.6.2). Returns true if the commit index grew.
     pub(super) fn advance_commit(&mut self) -> bool {
         let RoleState::Leader(leadership) = &self.role else {
             return false;
         };
         let reached = leadership.quorum_index(&self.log, self.out.id);
-        let advances = reached > self.log.commit() && reached >= leadership.first;
+        let advances = reached > self.log.commit() && reached >= leadership.first_index;
         if advances {
             self.log.commit_to(reached);
         }
@@ -207,9 +209,9 @@ struct MemberSender<'a> {
 }
 
 impl MemberSender<'_> {
-    /// Sends the entries that the window allows. If the next entry is no longer in the log, switches to a snapshot,
-    /// even if appends are in flight: later entries could not be checked against the member's log. True if anything was
-    /// sent.
+    /// Sends the entries that the window allows, and returns true if any were sent. If the next entry is no longer in
+    /// the log, switches to a snapshot. The switch happens even if appends are in flight, because later entries could
+    /// not be checked against the member's log.
     fn send_entries(&mut self) -> bool {
         let awaits_snapshot = matches!(self.progress.state, State::Snapshot(_));
         if self.progress.next <= self.log.base() && !awaits_snapshot {
@@ -226,9 +228,11 @@ impl MemberSender<'_> {
         sent_any
     }
 
-    /// Notifies a member that entries it has are now committed. A member that the new configuration removes gets an
-    /// append instead, right after all earlier messages. The leader does not wait for that member's answer, and the
-    /// member might start an election until it knows that the change is committed.
+    /// Tells the member which of its entries are now committed.
+    ///
+    /// A member that the new configuration removes gets an empty append instead, right after all earlier messages. The
+    /// leader will not wait for a removed member's acknowledgement. Yet the member must learn that its removal is
+    /// committed, or it might start an election.
     fn send_committed(&mut self) {
         let commit = self.log.commit();
         if self.progress.commit_sent >= commit || !matches!(self.progress.state, State::Replicate) {
@@ -244,10 +248,10 @@ impl MemberSender<'_> {
         }
     }
 
-    /// Assumes that an unanswered probe was lost, unless the member has been silent for a long time. Such a member may
-    /// never read the entries.
+    /// Assumes that an unanswered probe was lost, so that the probe is sent again. A member that has been silent for an
+    /// election timeout gets no new probe, because it may never read the entries.
     fn retry_unanswered_probe(&mut self) {
-        let is_responsive = self.progress.silent(self.now) < self.config.election_timeout;
+        let is_responsive = self.progress.silent_for(self.now) < self.config.election_timeout;
         if let State::Probe { sent } = &mut self.progress.state {
             *sent = !is_responsive;
         }
@@ -259,8 +263,8 @@ impl MemberSender<'_> {
 
     fn send(&mut self, entries: Vec<Entry>, bytes: usize) {
         let prev = self.progress.next - 1;
-        // Before the log's base, only index 0 is known to match. Such an append still works as a heartbeat, and the
-        // answer contains the member's commit index.
+        // If `prev` was compacted away, use index 0, which matches every log. Such an append still works as a
+        // heartbeat, and the answer contains the member's commit index.
         let (prev, prev_term) = match self.log.term(prev) {
             Some(term) => (prev, term),
             None => (0, 0),

@@ -1,7 +1,7 @@
 //! One-line texts for messages, entries and configurations in traces. Peers are shown as `n1`, positions as
 //! `index@term`.
 //!
-//! For test scripts and the simulation, where peers have small numbers. No code parses these texts.
+//! The texts are meant for test scripts and the simulation, where peer ids are small numbers. No code parses them.
 
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ fn entry(entry: &Entry) -> String {
     format!("{}@{} {payload}", entry.index, entry.term)
 }
 
-/// Voters, old voters while joint, and learners.
+/// Shows the voters and the learners. In a joint configuration, also shows the old voters.
 pub fn configuration(configuration: &Configuration) -> String {
     let parts = [
         ("voters", &configuration.voters),

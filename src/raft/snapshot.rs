@@ -1,8 +1,8 @@
 //! Snapshots for members whose next entry is no longer in the leader's log.
 //!
-//! The state machine makes a snapshot when asked (`Ready::snapshot_wanted`). This file sends it in pieces, resumes
-//! after a silence, and assembles it on the follower. All transfers share its bytes, which are freed when no member
-//! needs them.
+//! The state machine makes a snapshot when asked (`Ready::snapshot_wanted`). This file sends the snapshot in pieces,
+//! resumes the transfer after a member was silent, and assembles the pieces on the follower. All transfers share one
+//! copy of the snapshot, which is freed when no member needs it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ const SNAPSHOT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const INCOMING_RESERVE_BYTES_MAX: u64 = 64 << 20;
 
 impl Raft {
-    /// Takes the snapshot that the state machine made. Ignores it if the log no longer has the entries after it.
+    /// Stores the snapshot that the state machine made. Ignores the snapshot if the entries that follow it were already
+    /// compacted away.
     pub(super) fn on_snapshot_ready(&mut self, index: Index, data: Bytes) {
         assert!(
             index <= self.log.commit(),
@@ -46,8 +47,8 @@ impl Raft {
         }
     }
 
-    /// Sends pieces to all members that need them. Requests a snapshot from the state machine if there is none, and
-    /// frees one that no member needs.
+    /// Sends pieces to all members that need a snapshot. Asks the state machine for a snapshot if the leader has none.
+    /// Frees the snapshot if no member needs it.
     pub(super) fn send_snapshots(&mut self) {
         let (base, now) = (self.log.base(), self.now);
         let RoleState::Leader(leadership) = &mut self.role else {
@@ -60,7 +61,7 @@ impl Raft {
         let mut needs_snapshot = false;
         let mut is_in_use = false;
         for (peer, progress) in &mut leadership.progress {
-            let silent = progress.silent(now);
+            let silent = progress.silent_for(now);
             let State::Snapshot(transfer) = &mut progress.state else {
                 continue;
             };
@@ -78,10 +79,10 @@ impl Raft {
         }
         leadership.snapshot = snapshot.filter(|_| is_in_use);
         if needs_snapshot && leadership.may_request_snapshot(now) {
-            // The snapshot that arrives may answer the first of several requests, so keep the log from that request's
-            // index on.
-            let asked = leadership.snapshot_request.map(|(index, _)| index);
-            let index = asked.unwrap_or_else(|| self.log.commit());
+            // The snapshot that arrives may be the answer to the first of several requests. So remember the index of
+            // the first request, and the log keeps all entries after that index.
+            let requested_index = leadership.snapshot_request.map(|(index, _)| index);
+            let index = requested_index.unwrap_or_else(|| self.log.commit());
             leadership.snapshot_request = Some((index, now));
             self.out.ready.snapshot_wanted = true;
         }
@@ -104,7 +105,7 @@ impl Raft {
     pub(super) fn on_chunk(&mut self, from: PeerId, chunk: Chunk) {
         self.follow(from);
         if self.log.term(chunk.index) == Some(chunk.term) {
-            // The entries have arrived through the log, so nothing needs to be replaced.
+            // This log already has the snapshot's last entry, so the log does not need to be replaced.
             let commit = chunk.index.max(self.log.commit());
             self.log.commit_to(commit);
             self.drop_outdated_incoming();
@@ -115,7 +116,7 @@ impl Raft {
         }
         let index = chunk.index;
         let offset = self.receive_chunk(from, chunk);
-        match self.take_complete() {
+        match self.take_complete_snapshot() {
             Some(snapshot) => self.install(from, snapshot),
             None => self
                 .out
@@ -123,7 +124,7 @@ impl Raft {
         }
     }
 
-    /// Drops an incomplete snapshot if the log has already passed it.
+    /// Drops a partly received snapshot if the commit index has already reached the snapshot's index.
     pub(super) fn drop_outdated_incoming(&mut self) {
         let commit = self.log.commit();
         self.incoming.take_if(|incoming| incoming.index <= commit);
@@ -157,7 +158,7 @@ impl Raft {
         }
     }
 
-    fn take_complete(&mut self) -> Option<Snapshot> {
+    fn take_complete_snapshot(&mut self) -> Option<Snapshot> {
         let is_complete = |incoming: &mut Incoming| incoming.data.len() as u64 >= incoming.total;
         let incoming = self.incoming.take_if(is_complete)?;
         Some(Snapshot {
@@ -181,7 +182,7 @@ impl Raft {
 impl Leadership {
     fn may_request_snapshot(&self, now: Duration) -> bool {
         self.snapshot_request
-            .is_none_or(|(_, asked)| now.saturating_sub(asked) >= SNAPSHOT_REQUEST_TIMEOUT)
+            .is_none_or(|(_, requested_at)| now.saturating_sub(requested_at) >= SNAPSHOT_REQUEST_TIMEOUT)
     }
 }
 
@@ -213,7 +214,8 @@ impl Transfer {
         }
     }
 
-    /// The pieces that the window allows. After a silence, repeats all pieces since the last acknowledged one.
+    /// The next pieces to send, within the limits on data in flight. If the member has acknowledged nothing new for an
+    /// election timeout, starts again from the piece that the member last reported.
     fn next_chunks(&mut self, config: &Config, now: Duration) -> Vec<Chunk> {
         let Some(snapshot) = &self.snapshot else {
             return Vec::new();
@@ -268,7 +270,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    /// A leader without other voters, which keeps almost nothing of its log.
+    /// A leader that is the only voter and has one learner. The leader keeps only two applied entries in its log.
     fn leader() -> Raft {
         let config = Config {
             log_entries_kept: 2,
@@ -289,7 +291,7 @@ mod tests {
         raft
     }
 
-    /// The learner reports an empty log; then the leader appends an entry.
+    /// The learner reports an empty log; then the leader appends an entry. Returns true if the leader asks for a snapshot.
     fn refuse_and_propose(raft: &mut Raft, now: Duration) -> bool {
         let refusal = Envelope {
             cluster: CLUSTER,
@@ -310,9 +312,9 @@ mod tests {
         snapshot_wanted
     }
 
-    /// Encoding a large state may take longer than the core waits before it repeats its request.
+    /// Encoding a large state may take so long that the core repeats its request for a snapshot.
     #[test]
-    fn snapshot_asked_for_twice_is_made_once() {
+    fn a_late_answer_to_the_first_of_two_snapshot_requests_is_used() {
         let mut raft = leader();
         let asked_index = raft.log().commit();
         assert!(refuse_and_propose(&mut raft, at(0)));

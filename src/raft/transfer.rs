@@ -1,8 +1,8 @@
 //! Leadership transfer to a chosen voter (dissertation 3.10).
 //!
-//! The leader stops accepting proposals, waits until the target has its whole log, and asks it to start an election at
-//! once. If no election has replaced the leader after an election timeout, it continues to lead. The caller chooses the
-//! target.
+//! The caller chooses the target. The leader stops accepting proposals and waits until the target has the leader's
+//! whole log. Then the leader asks the target to start an election at once. If the leader has not been replaced after
+//! an election timeout, it gives up the transfer and continues to lead.
 
 use super::leadership::LeadershipTransfer;
 use super::message::Message;
@@ -26,7 +26,7 @@ impl Raft {
         }
     }
 
-    /// Tells the target to start an election once it has the whole log; repeats this at every heartbeat.
+    /// Sends `TimeoutNow` to the target once the target has the whole log. Repeats the message at every heartbeat.
     pub(super) fn advance_transfer(&mut self) {
         let last = self.log.last();
         let RoleState::Leader(leadership) = &mut self.role else {
@@ -54,8 +54,8 @@ impl Raft {
     }
 
     pub(super) fn on_timeout_now(&mut self, from: PeerId) {
-        let from_leader_or_unknown = self.leader == Some(from) || self.leader.is_none();
-        if from_leader_or_unknown
+        let is_sender_accepted = self.leader == Some(from) || self.leader.is_none();
+        if is_sender_accepted
             && self.may_campaign()
             && !matches!(self.role, RoleState::Leader(_))
         {

@@ -12,7 +12,8 @@ pub type Term = u64;
 /// A log index. The first entry has index 1; 0 means "before the log".
 pub type Index = u64;
 
-/// One incarnation of a process: 64 random bits drawn at process start and never reused.
+/// Identifies one *incarnation* of a process, i.e. one run from start to exit. The id is 64 random bits, chosen when the
+/// process starts and never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerId(pub u64);
 
@@ -28,8 +29,8 @@ impl fmt::Debug for PeerId {
     }
 }
 
-/// A cluster and its epoch. An epoch is one life of the cluster; each recovery from the loss of a majority starts a new
-/// one. A peer drops and counts messages whose `ClusterId` differs from its own.
+/// A cluster and its epoch. Each recovery from the loss of a majority ends an epoch and starts a new epoch. If a
+/// message has a different `ClusterId` than the receiving peer, the peer drops the message and counts the drop.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub struct ClusterId {
     /// 64 random bits drawn when the cluster is bootstrapped.
@@ -50,9 +51,9 @@ impl ClusterId {
 /// Invariants: `learners` is disjoint from `voters` and `outgoing`; `contacts` has exactly the members as keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// The voters. While joint: those of the new configuration.
+    /// The voters. In a joint configuration (during a change of voters), these are the new voters.
     pub voters: BTreeSet<PeerId>,
-    /// While joint: the voters of the old configuration; else empty (dissertation 4.3).
+    /// The old voters in a joint configuration (dissertation 4.3). Empty in any other configuration.
     pub outgoing: BTreeSet<PeerId>,
     /// Members that receive the log but do not vote.
     pub learners: BTreeSet<PeerId>,
@@ -105,7 +106,7 @@ pub struct Config {
     pub idle_heartbeat: Duration,
     /// A leader becomes idle after this time without requests (default 1 s).
     pub idle_after: Duration,
-    /// A follower waits between one and two of these for a leader (default 500 ms; ≥ 5 heartbeats).
+    /// A follower waits for its leader for one to two times this duration (default 500 ms; at least 5 heartbeats).
     pub election_timeout: Duration,
     /// Maximum bytes of entries in one append message (default 256 KiB).
     pub append_bytes_max: usize,
@@ -117,8 +118,9 @@ pub struct Config {
     pub uncommitted_bytes_max: usize,
     /// Maximum snapshot bytes in one message, at least 1 (default 256 KiB).
     pub snapshot_chunk_bytes: usize,
-    /// Applied entries that stay in the log for followers that lag a little (default 4,096). For members that answer
-    /// but lag more, a leader keeps up to four times [`Config::log_bytes_kept`] plus the size of a snapshot being sent.
+    /// The number of applied entries that stay in the log for followers that lag a little (default 4,096). A leader
+    /// keeps more entries for members that still answer but lag further. The limit is then four times
+    /// [`Config::log_bytes_kept`], plus the size of the snapshot being sent.
     pub log_entries_kept: usize,
     /// Applied bytes that stay in the log for followers that lag a little (default 4 MiB).
     pub log_bytes_kept: usize,
@@ -171,8 +173,8 @@ pub enum Start {
     Join,
 }
 
-/// A bootstrapped log begins after this index. It is not 0, so that a peer that joins later always receives a snapshot
-/// first. The initial state is not in any log entry, so only a snapshot can transfer it.
+/// A bootstrapped log begins after this index. The index is not 0, so that a peer that joins later always receives a
+/// snapshot first. The peer needs that snapshot, because no log entry contains the initial state.
 pub const BOOTSTRAP_INDEX: Index = 1;
 /// Term of [`BOOTSTRAP_INDEX`]; the first election is for the next term.
 pub const BOOTSTRAP_TERM: Term = 1;
@@ -194,11 +196,11 @@ pub enum Change {
 /// An event that the core must handle.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time passed. Send it at least every half heartbeat.
+    /// Time passed. Send a tick at least every half heartbeat.
     Tick,
     /// A message arrived. If it is for another cluster, epoch or peer, it is dropped and counted.
     Message(Envelope),
-    /// Append these payloads, in order. Only a leader accepts this. At least one payload.
+    /// Append these payloads, in order. There must be at least one payload. Only a leader accepts this input.
     Propose(Tag, Vec<Bytes>),
     /// Ask for an index that is safe for linearizable reads. A follower asks its leader.
     Read(Tag),
@@ -206,9 +208,9 @@ pub enum Input {
     Reconfigure(Tag, Change),
     /// Transfer leadership to this voter. Ignored unless this peer leads; given up after an election timeout.
     Transfer(PeerId),
-    /// The transport saw the peer's process gone (connection refused or reset), which is more than silence. A follower
-    /// of that peer drops it as leader and asks for pre-votes within a heartbeat. If the peer is alive after all, a
-    /// later message makes it the leader again. May be repeated.
+    /// The transport saw that the peer's process is gone: a connection was refused or reset. This is a stronger sign
+    /// than silence. If the peer was the leader, a follower forgets that leader and asks for pre-votes within a
+    /// heartbeat. If the leader is alive after all, a later message from it restores it. This input may be repeated.
     Unreachable(PeerId),
     /// The state machine's snapshot, as requested by `Ready::snapshot_wanted`.
     Snapshot {
@@ -265,11 +267,12 @@ pub struct PeerProgress {
     pub matched: Index,
     /// Time since the leader last received a message from it.
     pub silent: Duration,
-    /// Whether its process was reported gone, and no message arrived later than a heartbeat after that.
+    /// Whether the member's process was reported gone and has been silent since. Messages that arrive within one
+    /// heartbeat after the report do not count.
     pub gone: bool,
     /// Whether it has kept up for at least 1 s: each catch-up round took less than an election timeout.
     pub caught_up: bool,
-    /// Bytes of a snapshot sent and in total, while one is being sent.
+    /// While a snapshot is being sent: the bytes sent so far, and the snapshot's total size.
     pub snapshot: Option<(u64, u64)>,
 }
 
@@ -334,7 +337,7 @@ pub struct Counters {
     pub snapshots_sent: u64,
     /// Snapshots installed on this peer.
     pub snapshots_installed: u64,
-    /// Of these, snapshots that replaced a log, because the leader had already compacted the missing entries.
+    /// Snapshots installed on this peer because it lagged so far that the leader had compacted the missing entries.
     pub laggards_restored: u64,
     /// Steps that compacted the log.
     pub compactions: u64,
@@ -357,26 +360,26 @@ pub struct Envelope {
 
 /// What the caller must do after a step, in this order: restore, apply `committed`, answer, send.
 ///
-/// Nothing is written to disk first: memory is the only storage, and it already holds what the messages promise. Send
-/// only the answers listed here; never answer a proposal at [`Input::Propose`].
+/// The caller writes nothing to disk before it sends the messages, because memory is the only storage. The caller must
+/// send only the answers listed here. It must never answer a proposal just because it passed [`Input::Propose`] in.
 #[derive(Clone, Debug, Default)]
 pub struct Ready {
     /// Replace the state machine's state with this snapshot, before anything else.
     pub restore: Option<Snapshot>,
     /// Newly committed entries in order. Each entry is returned exactly once.
     pub committed: Vec<Entry>,
-    /// Proposals that were accepted (tag, index of the first payload, term) or refused. Accepted is not committed: the
-    /// proposal succeeds when an entry with that index *and term* is applied, and is lost if the entry has another
-    /// term.
+    /// The proposals that were accepted or refused. An accepted proposal has the index and term of its first payload.
+    /// It is not committed yet. The proposal succeeds when an entry with that index *and term* is applied. The proposal
+    /// is lost if the entry at that index has another term.
     pub proposed: Vec<Answer<(Index, Term)>>,
-    /// Reads that may be served once the state machine has applied this index, or the reason why they failed.
+    /// For each read: the index that the state machine must apply before the read is served, or why the read failed.
     pub reads: Vec<Answer<Index>>,
     /// Messages to send, in order per receiver. The network may lose or reorder them.
     pub messages: Vec<Envelope>,
     /// Whether the role, the term or the known leader changed.
     pub role_changed: bool,
-    /// A follower needs a snapshot. Answer with [`Input::Snapshot`] at the applied index, now or when it is encoded.
-    /// Requested again only after 10 s, or if the log no longer reaches back to the snapshot that was given.
+    /// A follower needs a snapshot. Answer with [`Input::Snapshot`] at the applied index, now or after encoding the
+    /// state. The core asks again only after 10 s, or if the entries that follow the given snapshot were compacted away.
     pub snapshot_wanted: bool,
 }
 

@@ -78,7 +78,7 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             ELECTION,
-            "if !leadership.is_quorum(configuration, id, |peer| peer.silent(now) < timeout) {",
+            "if !leadership.is_quorum(configuration, id, |peer| peer.silent_for(now) < timeout) {",
             "if false {",
         )],
     ),
@@ -124,7 +124,7 @@ pub const MUTANTS: &[Mutant] = &[
         2_000,
         &[(
             REPLICATION,
-            "let advances = reached > self.log.commit() && reached >= leadership.first;",
+            "let advances = reached > self.log.commit() && reached >= leadership.first_index;",
             "let advances = reached > self.log.commit();",
         )],
     ),
@@ -348,7 +348,7 @@ pub const MUTANTS: &[Mutant] = &[
         5_000,
         &[(
             READ,
-            "if !leadership.is_quorum(configuration, id, |peer| peer.round >= asked.number) {",
+            "if !leadership.is_quorum(configuration, id, |peer| peer.round >= round.number) {",
             "if false {",
         )],
     ),
@@ -356,7 +356,7 @@ pub const MUTANTS: &[Mutant] = &[
         "reads_before_own_term",
         "a new leader answers before it knows what is committed",
         5_000,
-        &[(READ, " || commit < leadership.first\n", "\n")],
+        &[(READ, " || commit < leadership.first_index\n", "\n")],
     ),
     mutant(
         "read_joins_round",
@@ -437,8 +437,8 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {",
-            "if configuration.is_joint() || self.log.commit() < leadership.first {",
+            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first_index {",
+            "if configuration.is_joint() || self.log.commit() < leadership.first_index {",
         )],
     ),
     mutant(
@@ -447,7 +447,7 @@ pub const MUTANTS: &[Mutant] = &[
         5_000,
         &[(
             MEMBERSHIP,
-            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first {",
+            "if configuration.is_joint() || !is_settled || self.log.commit() < leadership.first_index {",
             "if configuration.is_joint() || !is_settled {",
         )],
     ),
@@ -457,8 +457,8 @@ pub const MUTANTS: &[Mutant] = &[
         500,
         &[(
             MEMBERSHIP,
-            "if self.log.configuration_index() > commit || commit < leadership.first {\n            return;\n        }\n        let configuration = self.log.configuration();\n        if configuration.is_joint() {",
-            "if commit < leadership.first {\n            return;\n        }\n        let configuration = self.log.configuration();\n        if configuration.is_joint() {",
+            "if self.log.configuration_index() > commit || commit < leadership.first_index {\n            return;\n        }\n        let configuration = self.log.configuration();\n        if configuration.is_joint() {",
+            "if commit < leadership.first_index {\n            return;\n        }\n        let configuration = self.log.configuration();\n        if configuration.is_joint() {",
         )],
     ),
     mutant(

@@ -1,4 +1,4 @@
-//! The part of the table of Services that never changes: its maps, without elements, and the chains that read them.
+//! The fixed part of the nftables table for Services: the empty maps, and the chains that read these maps.
 
 use super::{ENDPOINTS, NODE_ENDPOINTS, NODE_PORTS, SERVICES, TABLE};
 use crate::address::Range;
@@ -12,13 +12,13 @@ use crate::netlink::expression::{
 use crate::netlink::nftables::{Field, Hook, Point, Transaction, Values};
 use crate::slots::{EXACT_MAX, SLOTS_MAX, STICKY_MIN};
 
-/// The chain that is written last.
+/// The chain that is written last. If this chain exists, the table counts as loaded.
 pub const LAST_CHAIN: &str = "output_nobody";
-/// Marks packets that came by a node port, because their answers must come back through this node. kube-proxy uses the
-/// same bit, so software that works with kube-proxy also works here.
+/// Marks packets that arrived at a node port or an external address. They are masqueraded, so that the replies return
+/// through this node. kube-proxy uses the same bit, so software that works with kube-proxy also works here.
 const MASQUERADE_MARK: u32 = 0x4000;
 
-/// The kind of address at which a Service is reached. It decides the chain of rules.
+/// The kind of address at which a Service is reached. Each kind has its own chains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AddressKind {
     /// A ClusterIP. Only nodes and pods connect to it.
@@ -29,7 +29,7 @@ pub enum AddressKind {
     Node,
 }
 
-/// The name of the chain that chooses among this number of slots.
+/// The name of the chain that picks one of a Service's slots, e.g. `node-pick-3`. Each slot holds an endpoint.
 pub fn chain_name(slots: usize, sticky: bool, kind: AddressKind) -> String {
     let prefix = match kind {
         AddressKind::Inside => "",
@@ -68,7 +68,7 @@ pub fn base_table(range: Range) -> Transaction {
     add_hooks(table, range)
 }
 
-/// The chain for a number of slots.
+/// Adds the chain for Services that have this number of slots.
 fn add_chain(table: Transaction, slots: usize, sticky: bool, kind: AddressKind) -> Transaction {
     let name = chain_name(slots, sticky, kind);
     let mut table = table.add_chain(&name, None);
@@ -101,7 +101,7 @@ fn add_chain(table: Transaction, slots: usize, sticky: bool, kind: AddressKind) 
     )
 }
 
-/// Sets or clears the bit [`MASQUERADE_MARK`] in a packet's mark, according to `bit`.
+/// Sets the masquerade bit in a packet's mark if `bit` is [`MASQUERADE_MARK`], and clears it if `bit` is 0.
 fn set_masquerade_bit(bit: u32) -> [Expression; 3] {
     let changed = bitwise(R0, &(!MASQUERADE_MARK).to_ne_bytes(), &bit.to_ne_bytes());
     [meta(Meta::Mark, R0), changed, set_mark(R0)]
@@ -138,7 +138,7 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
         differs(R0, POD_DEVICE_PREFIX.as_bytes()),
     ];
     // Clear the mark. Otherwise the overlay's outer packet would inherit it and be masqueraded too.
-    let masqueraded = [
+    let masquerade_rule = [
         &is_from_outside()[..],
         &leaves_machine,
         &set_masquerade_bit(0),
@@ -146,7 +146,7 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
     ]
     .concat();
     let to_range = compare_range(Part::Destination(family), equal, range, R0);
-    let to_unserved = [
+    let refuse_rule = [
         &to_range[..],
         &[verdict(&Verdict::Goto("nobody".to_owned()))],
     ]
@@ -162,12 +162,12 @@ fn add_hooks(table: Transaction, range: Range) -> Transaction {
         .add_chain("output", hook("nat", Point::Output, -100))
         .add_rule("output", &jump)
         .add_chain("postrouting", hook("nat", Point::PostRouting, 100))
-        .add_rule("postrouting", &masqueraded)
+        .add_rule("postrouting", &masquerade_rule)
         .add_chain("nobody", None)
         .add_rule("nobody", &[meta(Meta::Protocol, R0), is_tcp, reset()])
         .add_rule("nobody", &[reject(family)])
         .add_chain("forward_nobody", hook("filter", Point::Forward, 0))
-        .add_rule("forward_nobody", &to_unserved)
+        .add_rule("forward_nobody", &refuse_rule)
         .add_chain(LAST_CHAIN, hook("filter", Point::Output, 0))
-        .add_rule(LAST_CHAIN, &to_unserved)
+        .add_rule(LAST_CHAIN, &refuse_rule)
 }

@@ -24,7 +24,7 @@ use crate::{
 
 const ZONE: &str = "cluster.local";
 
-/// A node with a pod. Names outside the cluster are forwarded to the outside machine.
+/// A node with one pod. The node's DNS server forwards queries for external names to the `outside` machine.
 struct Node {
     machine: Machine,
     outside: Machine,
@@ -59,7 +59,7 @@ impl Node {
         }
     }
 
-    fn set(&self, service: &str, dns_service: DnsService) {
+    fn set_service(&self, service: &str, dns_service: DnsService) {
         self.records
             .write()
             .unwrap()
@@ -113,8 +113,8 @@ fn serve(
     ready_receiver.recv().unwrap();
 }
 
-/// Starts an upstream name server for names like `example.org`, which all resolve to `answer`.
-fn serve_outside(machine: &Machine, address: &str, answer: Ipv4Addr) {
+/// Starts an upstream name server. Every name with two labels, such as `example.org`, resolves to `answer`.
+fn serve_upstream(machine: &Machine, address: &str, answer: Ipv4Addr) {
     let socket = machine.run(|| UdpSocket::bind(address)).unwrap();
     std::thread::spawn(move || {
         let mut buffer = [0; 512];
@@ -173,18 +173,18 @@ fn cluster_ip(address: [u8; 4]) -> DnsService {
 }
 
 #[test]
-fn a_pod_finds_services_and_the_world_by_the_c_library() {
+fn a_pod_resolves_services_and_external_names_with_the_c_library() {
     // No server listens at the first address.
     let node = Node::new(&["198.51.100.2:5300", "198.51.100.2:53"]);
-    serve_outside(&node.outside, "198.51.100.2:53", [192, 0, 2, 80].into());
-    node.set("web", cluster_ip([10, 43, 0, 20]));
-    node.set("world", DnsService::ExternalName("example.org".into()));
+    serve_upstream(&node.outside, "198.51.100.2:53", [192, 0, 2, 80].into());
+    node.set_service("web", cluster_ip([10, 43, 0, 20]));
+    node.set_service("world", DnsService::ExternalName("example.org".into()));
     let database = DnsEndpoint {
         address: [10, 42, 1, 9].into(),
         hostname: Some("db-0".into()),
         ports: Vec::new(),
     };
-    node.set("db", DnsService::Headless(vec![database]));
+    node.set_service("db", DnsService::Headless(vec![database]));
 
     assert_eq!(node.resolve("web"), "10.43.0.20");
     assert_eq!(node.resolve("web.default"), "10.43.0.20");
@@ -207,14 +207,14 @@ fn a_pod_finds_services_and_the_world_by_the_c_library() {
 }
 
 #[test]
-fn long_answers_are_asked_for_again_over_tcp() {
+fn a_long_answer_is_truncated_over_udp_and_complete_over_tcp() {
     let node = Node::new(&[]);
     let endpoint = |last| DnsEndpoint {
         address: [10, 42, 1, last].into(),
         hostname: None,
         ports: Vec::new(),
     };
-    node.set(
+    node.set_service(
         "many",
         DnsService::Headless((0..200).map(endpoint).collect()),
     );
@@ -241,11 +241,12 @@ fn without_an_upstream_server_queries_fail_at_once() {
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
 }
 
-/// Helm charts configure `kube-dns` at 10.43.0.10 as nginx's resolver. On each node that must reach the node's own server.
+/// Helm charts configure `kube-dns` at 10.43.0.10 as nginx's resolver. On each node, that address must lead to the
+/// node's own DNS server.
 #[test]
 fn the_service_kube_dns_leads_to_the_nodes_own_server() {
     let node = Node::new(&[]);
-    node.set("web", cluster_ip([10, 43, 0, 20]));
+    node.set_service("web", cluster_ip([10, 43, 0, 20]));
     let gateway = node.network.gateway();
     let mut services = node
         .machine
@@ -276,11 +277,11 @@ fn the_service_kube_dns_leads_to_the_nodes_own_server() {
     }
 }
 
-/// This happens when a laptop changes its network, or when a server boots before its network is up.
+/// The host's `resolv.conf` changes when a laptop joins another network, or when a server's network comes up late.
 #[test]
 fn changes_of_the_hosts_resolver_are_followed() {
     let (node, outside) = Machine::node_and_outside();
-    serve_outside(&outside, "198.51.100.2:53", [192, 0, 2, 80].into());
+    serve_upstream(&outside, "198.51.100.2:53", [192, 0, 2, 80].into());
     let path = std::env::temp_dir().join(format!("kagero-resolv-{}.conf", std::process::id()));
     std::fs::write(&path, "").unwrap();
     let records = Arc::new(RwLock::new(DnsRecords::new(ZONE).unwrap()));
@@ -299,7 +300,7 @@ fn changes_of_the_hosts_resolver_are_followed() {
     assert_eq!(
         ask(),
         ResponseCode::ServFail,
-        "nobody listens on this machine's port 53"
+        "the query should fail, because no server listens at the local port 53"
     );
     std::fs::write(&path, "nameserver 198.51.100.2\n").unwrap();
     assert_eq!(ask(), ResponseCode::NoError);
@@ -309,7 +310,7 @@ fn changes_of_the_hosts_resolver_are_followed() {
 #[test]
 fn malformed_messages_do_not_stop_the_server() {
     let node = Node::new(&[]);
-    node.set("web", cluster_ip([10, 43, 0, 20]));
+    node.set_service("web", cluster_ip([10, 43, 0, 20]));
     let query = new_query("web.default.svc.cluster.local.", RecordType::A);
     let bytes = query.to_vec().unwrap();
     let socket = node.pod.udp("10.42.1.1:53");

@@ -1,4 +1,4 @@
-//! Measures how long things take. This is not a test: run it on an idle machine, see README.md.
+//! Benchmarks of the pod network. They check nothing. Run them on an idle machine, see README.md.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![allow(
@@ -21,7 +21,7 @@ const SERVICES: u32 = 10_000;
 const CHANGES: usize = 1_000;
 const CONNECTIONS: usize = 2_000;
 
-fn timed(label: &str, count: usize, work: impl FnOnce()) {
+fn print_mean_time(label: &str, count: usize, work: impl FnOnce()) {
     let started_at = Instant::now();
     work();
     println!("{label}: {:?}", started_at.elapsed() / count as u32);
@@ -39,7 +39,7 @@ fn median_latency(client: &Machine, server: &str) -> Duration {
     times[CONNECTIONS / 2]
 }
 
-/// Gigabytes a second from a server to a client.
+/// Measures how many gigabytes per second a server can send to a client.
 fn throughput(
     client: &Machine,
     server: &Machine,
@@ -68,15 +68,15 @@ fn best_of_five(mut measure: impl FnMut() -> f64) -> f64 {
 }
 
 #[test]
-#[ignore = "it measures, and tests nothing"]
+#[ignore = "a benchmark, not a test"]
 fn figures_of_throughput() {
     let (one, two) = Node::pair();
     let gateway = two.network.gateway();
     let services = two
         .machine
         .run(|| Services::open("10.43.0.0/16".parse().unwrap(), gateway));
-    let (near, far) = (Machine::new(), &one.pod);
-    two.network.attach(&near.path(), "near", None).unwrap();
+    let (local_pod, remote_pod) = (Machine::new(), &one.pod);
+    two.network.attach(&local_pod.path(), "near", None).unwrap();
     let service = BTreeMap::from([(
         binding(7),
         Backends {
@@ -85,24 +85,24 @@ fn figures_of_throughput() {
         },
     )]);
     services.unwrap().replace(&service).unwrap();
-    let between = |client, server, listen_address, server_address| {
+    let measure_throughput = |client, server, listen_address, server_address| {
         best_of_five(|| throughput(client, server, listen_address, server_address))
     };
     println!(
         "pod to pod on a node: {:.1} GB/s",
-        between(&near, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
+        measure_throughput(&local_pod, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
     );
     println!(
         "the same through a Service: {:.1} GB/s",
-        between(&near, &two.pod, "0.0.0.0:80", "10.43.0.7:80")
+        measure_throughput(&local_pod, &two.pod, "0.0.0.0:80", "10.43.0.7:80")
     );
     println!(
         "machine to machine: {:.1} GB/s",
-        between(&one.machine, &two.machine, "0.0.0.0:81", "198.51.100.2:81")
+        measure_throughput(&one.machine, &two.machine, "0.0.0.0:81", "198.51.100.2:81")
     );
     println!(
         "pod to pod through the overlay: {:.1} GB/s",
-        between(far, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
+        measure_throughput(remote_pod, &two.pod, "0.0.0.0:80", "10.42.2.2:80")
     );
 }
 
@@ -114,9 +114,9 @@ fn binding(number: u32) -> Binding {
     }
 }
 
-fn backends(last: &[u8]) -> Backends {
+fn backends(last_octets: &[u8]) -> Backends {
     Backends {
-        endpoints: last
+        endpoints: last_octets
             .iter()
             .map(|last| ([10, 42, 1, *last].into(), 80))
             .collect(),
@@ -128,10 +128,10 @@ fn measure_services(services: &mut Services, client: &Machine) {
     let all: BTreeMap<_, _> = (0..SERVICES)
         .map(|number| (binding(number), backends(&[2, 3])))
         .collect();
-    timed("load 10,000 Services of two endpoints", 1, || {
+    print_mean_time("load 10,000 Services of two endpoints", 1, || {
         services.replace(&all).unwrap();
     });
-    timed("change an endpoint of one of them", CHANGES, || {
+    print_mean_time("change an endpoint of one of them", CHANGES, || {
         for change in 0..CHANGES {
             let new_backends = backends(&[2, 3 + (change % 2) as u8]);
             services
@@ -153,18 +153,18 @@ fn measure_services(services: &mut Services, client: &Machine) {
 }
 
 #[test]
-#[ignore = "it measures, and tests nothing"]
+#[ignore = "a benchmark, not a test"]
 fn figures() {
     let (node, _outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let pods: Vec<_> = (0..PODS).map(|_| Machine::new()).collect();
     let name = |pod: usize| format!("pod-{pod}");
-    timed("attach a pod", PODS, || {
+    print_mean_time("attach a pod", PODS, || {
         for (pod, machine) in pods.iter().enumerate() {
             network.attach(&machine.path(), &name(pod), None).unwrap();
         }
     });
-    timed("publish a host port", PODS, || {
+    print_mean_time("publish a host port", PODS, || {
         for pod in 0..PODS {
             let host = Binding {
                 address: None,
@@ -179,8 +179,8 @@ fn figures() {
     pods[0].serve("0.0.0.0:80", "server");
     let services = node.run(|| Services::open("10.43.0.0/16".parse().unwrap(), network.gateway()));
     measure_services(&mut services.unwrap(), &pods[1]);
-    timed("detach a pod", 1, || network.detach(&name(0)).unwrap());
-    timed("detach all others, a thread each", 1, || {
+    print_mean_time("detach a pod", 1, || network.detach(&name(0)).unwrap());
+    print_mean_time("detach all others, a thread each", 1, || {
         std::thread::scope(|scope| {
             for pod in 1..PODS {
                 let network = &network;

@@ -1,4 +1,4 @@
-//! Tests with real packets that a host firewall which drops pods' packets is detected.
+//! Tests that Kagero detects a host firewall that drops pods' packets. The tests send real packets.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use super::lab::Machine;
 use crate::{Backends, Binding, HostFirewall, Protocol, Services};
 
-/// The rules of ufw and of firewalld when they are switched on, shortened, and how each is switched off.
+/// One pair of commands for ufw and one for firewalld. The first command adds a short version of that firewall's rules,
+/// and the second command removes the rules.
 const FIREWALLS: [[&str; 2]; 2] = [
     ["iptables-nft -P INPUT DROP", "iptables-nft -P INPUT ACCEPT"],
     [
@@ -23,7 +24,7 @@ fn open(node: &Machine) -> HostFirewall {
     node.run(|| HostFirewall::open(pods, [7443, 7444])).unwrap()
 }
 
-/// The kernel handles a packet on a veth before the call that sends it returns.
+/// Sends two packets. There is no need to wait, because the kernel handles a packet on a veth before `send` returns.
 fn send_twice(from: &Machine, to: &str) {
     for _ in 0..2 {
         from.udp(to).send(b"?").unwrap();
@@ -64,7 +65,7 @@ fn a_blocked_tunnel_port_is_reported_only_if_a_node_sends_to_it() {
     assert_eq!(
         firewall.problem(&nodes).unwrap(),
         None,
-        "the sender is no node yet"
+        "nothing should be reported, because the sender was not a known node yet"
     );
     send_twice(&outside, "198.51.100.1:7444");
     let message = firewall.problem(&nodes).unwrap().unwrap();

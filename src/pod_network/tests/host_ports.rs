@@ -234,7 +234,7 @@ fn a_port_has_one_owner() {
     ));
 }
 
-/// CVE-2020-8558: with `route_localnet`, neighbours reached what listens on 127.0.0.1 of the host.
+/// CVE-2020-8558: with `route_localnet`, other machines on the network could reach servers on the host's 127.0.0.1.
 #[test]
 fn a_pod_does_not_reach_the_hosts_loopback() {
     let (node, _outside) = Machine::node_and_outside();
@@ -250,12 +250,12 @@ fn a_pod_does_not_reach_the_hosts_loopback() {
     assert_eq!(
         pod.ask("127.0.0.1:6443").unwrap(),
         "secret saw 10.42.1.2",
-        "only the flushed rule blocked this"
+        "the pod should reach the server once the blocking rule is flushed"
     );
 }
 
 #[test]
-fn a_pod_does_not_get_the_machines_identity_from_the_cloud() {
+fn a_pod_cannot_reach_the_clouds_metadata_service_except_for_dns() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let pod = Machine::new();
@@ -269,15 +269,15 @@ fn a_pod_does_not_get_the_machines_identity_from_the_cloud() {
     assert_eq!(node.ask("169.254.169.254:80").unwrap(), identity);
     assert!(pod.times_out("169.254.169.254:80"));
     assert!(pod.times_out("169.254.169.254:32526"));
-    let names = pod.ask("169.254.169.254:53").unwrap();
-    assert_eq!(names, "names saw 198.51.100.1");
+    let dns_answer = pod.ask("169.254.169.254:53").unwrap();
+    assert_eq!(dns_answer, "names saw 198.51.100.1");
     node.sh("nft flush chain ip kagero-a forward");
-    let unprotected = pod.ask("169.254.169.254:80").unwrap();
-    assert_eq!(unprotected, identity, "only the flushed rule blocked this");
+    let unfiltered_answer = pod.ask("169.254.169.254:80").unwrap();
+    assert_eq!(unfiltered_answer, identity, "no rule should block the pod now");
 }
 
 #[test]
-fn udp_clients_of_a_dead_pod_do_not_reach_the_next_with_its_address() {
+fn udp_clients_of_a_dead_pod_do_not_reach_a_new_pod_with_the_same_address() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let (old, new) = (Machine::new(), Machine::new());
@@ -296,7 +296,7 @@ fn udp_clients_of_a_dead_pod_do_not_reach_the_next_with_its_address() {
     );
 }
 
-/// A program that is being started has copies of all sockets for a moment.
+/// Between `fork` and `exec`, a child process holds copies of all sockets. These copies must not keep a port reserved.
 #[test]
 fn ports_are_free_at_once_while_programs_are_started() {
     let (node, _outside) = Machine::node_and_outside();

@@ -20,12 +20,13 @@ fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
 }
 
-/// A node and the machine outside of it, which also have 2001:db8::1 and 2001:db8::2.
+/// Returns a node and an outside machine. Besides their IPv4 addresses, they have 2001:db8::1 and 2001:db8::2.
 fn machines() -> (Machine, Machine) {
     let (node, outside) = Machine::node_and_outside();
     node.sh("ip addr add 2001:db8::1/64 dev eth0 nodad; ip route add default via 2001:db8::2");
     outside.sh("ip addr add 2001:db8::2/64 dev eth0 nodad");
-    // A forwarding machine uses its link-local address for neighbour discovery. The automatic one takes a second.
+    // A forwarding machine uses its link-local address for neighbour discovery. Add that address by hand, because the
+    // automatic address is ready only after a second.
     node.sh("ip addr add fe80::1/64 dev eth0 nodad");
     outside.sh("ip addr add fe80::2/64 dev eth0 nodad");
     (node, outside)
@@ -55,7 +56,7 @@ fn is_refused(client: &Machine, server: &str) -> bool {
 }
 
 #[test]
-fn a_pod_reaches_host_pods_and_the_outside_and_is_found_again() {
+fn after_a_restart_a_pod_reaches_its_host_other_pods_and_the_outside() {
     for ranges in [IPV6_ONLY, DUAL_STACK, "fd42:0:0:1::/64,10.42.1.0/24"] {
         let (node, outside) = machines();
         node.sh("ip6tables -P FORWARD DROP");
@@ -90,7 +91,7 @@ fn a_pod_reaches_host_pods_and_the_outside_and_is_found_again() {
 }
 
 #[test]
-fn a_pod_cannot_forge_its_address_or_ask_the_cloud() {
+fn a_pod_cannot_forge_its_address_or_reach_the_metadata_service() {
     let (node, outside) = machines();
     let network = node.open(DUAL_STACK, "a");
     let (spoofer, other) = (pod(&network, "liar"), pod(&network, "other"));
@@ -105,11 +106,11 @@ fn a_pod_cannot_forge_its_address_or_ask_the_cloud() {
         for source in ["[fd42:0:0:1::77]:0", &link_local, "[fd42:0:0:1::2]:0"] {
             spoofer.udp_from(source, server).send(b"?").unwrap();
         }
-        let (_, first) = listener.recv_from(&mut [0]).unwrap();
+        let (_, first_sender) = listener.recv_from(&mut [0]).unwrap();
         assert_eq!(
-            first.ip(),
+            first_sender.ip(),
             ip("fd42:0:0:1::2"),
-            "packets on one wire keep their order"
+            "the forged packets should be dropped, so the genuine packet should arrive first"
         );
     }
 
@@ -149,7 +150,7 @@ fn a_pod_without_an_ipv6_address_cannot_give_itself_one() {
 }
 
 /// Sends one router advertisement to all neighbours: "I am your router for half an hour".
-const ADVERTISE: &str = r#"perl -MSocket=:all -e '
+const ADVERTISE_COMMAND: &str = r#"perl -MSocket=:all -e '
     socket my $raw, AF_INET6, SOCK_RAW, 58 or die $!;
     setsockopt $raw, IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 255 or die $!;
     my $all = pack_sockaddr_in6(0, inet_pton(AF_INET6, "ff02::1"), $ARGV[0]);
@@ -162,8 +163,8 @@ fn a_route_from_a_routers_advertisement_stays() {
     node.sh("ip -6 route del default");
     outside.serve("[::]:80", "outside");
     let advertise = || {
-        outside.sh(ADVERTISE);
-        node.ask("[2001:db8::2]:80").unwrap(); // the answer comes behind the advertisement
+        outside.sh(ADVERTISE_COMMAND);
+        node.ask("[2001:db8::2]:80").unwrap(); // the answer arrives after the advertisement
     };
     let has_route = || node.sh("ip -6 route show default").contains("proto ra");
     advertise();
@@ -236,7 +237,8 @@ fn host_ports_lead_to_a_pod_in_each_family() {
 #[test]
 fn services_follow_their_endpoints() {
     let (node, outside) = machines();
-    // UDP is refused by ICMP. The kernel's rate limit for it was seen to drop even the first message.
+    // The kernel refuses UDP packets with an ICMP message. Turn off the ICMP rate limit, which has been seen to drop
+    // even the first message.
     node.sh("echo >/proc/sys/net/ipv6/icmp/ratemask");
     let network = node.open(DUAL_STACK, "a");
     let pods = ["2", "3", "4"].map(|name| pod(&network, name));
@@ -289,7 +291,7 @@ fn services_follow_their_endpoints() {
 }
 
 #[test]
-fn a_policy_holds_in_both_families() {
+fn a_policy_is_enforced_in_both_families() {
     let (node, _outside) = machines();
     let network = node.open(DUAL_STACK, "a");
     let [_server, friend, stranger] = ["2", "3", "4"].map(|name| pod(&network, name));
@@ -328,7 +330,7 @@ fn a_policy_holds_in_both_families() {
     assert!(friend.times_out(ipv4) && stranger.times_out(ipv6));
 }
 
-/// One of two machines, by its number, with a pod of both families.
+/// Sets up machine number 1 or 2: its network, an overlay to the other machine, and a dual-stack pod.
 fn join_overlay(
     machine: &Machine,
     node_number: u8,
@@ -343,7 +345,7 @@ fn join_overlay(
         IpFamily::V4 => format!("198.51.100.{number}"),
         IpFamily::V6 => format!("2001:db8::{number}"),
     };
-    // The kernel would choose this one as the source, and the other machine does not know it.
+    // Add a second address, which the other machine does not know. By default the kernel would use it as the source.
     machine.sh(&format!(
         "ip addr add 2001:db8::{node_number}0/64 dev eth0 nodad"
     ));
@@ -369,7 +371,7 @@ fn join_overlay(
 }
 
 #[test]
-fn the_overlay_carries_both_families_over_either() {
+fn the_overlay_carries_ipv4_and_ipv6_over_ipv4_or_ipv6() {
     for (underlay, mtu) in [(IpFamily::V4, 1464), (IpFamily::V6, 1444)] {
         let (one, two) = machines();
         let (network, mut overlay, client) = join_overlay(&one, 1, underlay);
@@ -409,10 +411,10 @@ fn the_overlay_carries_both_families_over_either() {
     }
 }
 
-/// The device listens in both families, and at all addresses of the machine.
+/// The overlay's device listens in both families and at all addresses of the machine, so rules must drop the rest.
 #[test]
-fn the_overlay_takes_packets_only_between_the_nodes_known_addresses() {
-    for (underlay, sender, port) in [
+fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
+    for (underlay, sender, destination) in [
         (IpFamily::V4, "[2001:db8::1]:0", "[2001:db8::2]:7443"),
         (IpFamily::V6, "198.51.100.1:0", "198.51.100.2:7443"),
         (IpFamily::V6, "[2001:db8::10]:0", "[2001:db8::2]:7443"),
@@ -423,12 +425,12 @@ fn the_overlay_takes_packets_only_between_the_nodes_known_addresses() {
         let (_, _, server) = join_overlay(&two, 2, underlay);
         let listener = server.listen_udp("0.0.0.0:99");
         two.serve("[::]:7443", "node");
-        one.ask(port).unwrap(); // now the machine knows its neighbour, and no packet has to wait
-        one.udp_from(sender, port)
+        one.ask(destination).unwrap(); // now the machine knows its neighbour, and no packet has to wait
+        one.udp_from(sender, destination)
             .send(&super::overlay::forged_packet())
             .unwrap();
         client.udp("10.42.2.2:99").send(b"true").unwrap();
-        let (_, first) = listener.recv_from(&mut [0; 4]).unwrap();
-        assert_eq!(first.ip(), ip("10.42.1.2"), "from {sender} to {port}");
+        let (_, first_sender) = listener.recv_from(&mut [0; 4]).unwrap();
+        assert_eq!(first_sender.ip(), ip("10.42.1.2"), "from {sender} to {destination}");
     }
 }

@@ -1,9 +1,9 @@
-//! A process may be killed at any point. The next one must find everything that it has left.
+//! A process may be killed at any point. The next process must find everything that the killed process left behind.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 #![allow(
     clippy::disallowed_methods,
-    reason = "the moment of death is real time"
+    reason = "the test kills a process after a delay in real time"
 )]
 
 use std::path::PathBuf;
@@ -13,16 +13,16 @@ use std::time::Duration;
 use super::lab::Machine;
 use crate::{Binding, HostPort, PodNetwork, Protocol};
 
-const VICTIM: &str = "tests::killed::victim";
-/// The pods' namespaces, for the process to be killed.
-const PODS: &str = "KAGERO_TEST_PODS";
+const VICTIM_TEST: &str = "tests::killed::victim";
+/// The environment variable that passes the paths of the pods' namespaces to the `victim` process.
+const PODS_VARIABLE: &str = "KAGERO_TEST_PODS";
 const ROUNDS: u64 = 15;
 
-/// Attaches, publishes and detaches until it is killed.
+/// Attaches pods, publishes their ports and detaches them, in a loop, until this process is killed.
 #[test]
 #[ignore = "the test below runs it as a process of its own"]
 fn victim() {
-    let Some(pods) = std::env::var_os(PODS) else {
+    let Some(pods) = std::env::var_os(PODS_VARIABLE) else {
         return;
     };
     let pods: Vec<_> = std::env::split_paths(&pods).collect();
@@ -52,7 +52,7 @@ fn attach_and_detach_all(network: &PodNetwork, pods: &[PathBuf]) {
 }
 
 #[test]
-fn nothing_is_lost_with_a_killed_process() {
+fn a_new_process_finds_everything_that_a_killed_process_left() {
     let (node, outside) = Machine::node_and_outside();
     let pods: Vec<_> = (0..3).map(|_| Machine::new()).collect();
     let paths: Vec<_> = pods.iter().map(Machine::path).collect();
@@ -62,8 +62,8 @@ fn nothing_is_lost_with_a_killed_process() {
         let start = || {
             let mut command = Command::new(std::env::current_exe().unwrap());
             command
-                .args([VICTIM, "--exact", "--ignored"])
-                .env(PODS, std::env::join_paths(&paths).unwrap());
+                .args([VICTIM_TEST, "--exact", "--ignored"])
+                .env(PODS_VARIABLE, std::env::join_paths(&paths).unwrap());
             command.stdout(std::process::Stdio::null()).spawn().unwrap()
         };
         let mut victim = node.run(start);

@@ -1,4 +1,5 @@
-//! Simulated machines for tests: network namespaces, which vanish when their last file is closed, and test servers.
+//! Simulated machines and small servers for tests. A machine is a network namespace, which the kernel deletes when
+//! the last file descriptor for it is closed.
 
 #![allow(
     clippy::disallowed_types,
@@ -16,7 +17,7 @@ use std::time::Duration;
 use crate::namespace::Namespace;
 use crate::{IpFamily, PodNetwork};
 
-/// A server that has not answered by then counts as silent. On an idle machine an answer takes some 0.1 ms.
+/// How long to wait for an expected answer. On an idle machine an answer takes about 0.1 ms.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait before concluding that no answer will come.
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
@@ -26,7 +27,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(700);
 pub struct Machine(Namespace);
 
 impl Machine {
-    /// A new machine with nothing but loopback, which is down, as in a pod that has no network yet.
+    /// A new machine whose only device is loopback. Loopback is down, as in a pod that has no network yet.
     pub fn new() -> Self {
         let thread = std::thread::spawn(|| {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)
@@ -36,7 +37,7 @@ impl Machine {
         Self(thread.join().unwrap())
     }
 
-    /// A machine in a user namespace of its own, like a pod that uses nothing of the host.
+    /// A machine in its own user namespace, like a pod that shares no namespace with the host.
     pub fn in_user_namespace() -> Self {
         let mut command = Command::new("unshare");
         command.args([
@@ -60,7 +61,7 @@ impl Machine {
             .read_exact(&mut ready)
             .unwrap();
         let namespace = Namespace::open(format!("/proc/{}/ns/net", child.id()).as_ref()).unwrap();
-        child.wait().unwrap(); // it closes the pipe, which ends the program
+        child.wait().unwrap(); // `wait` closes the child's stdin, which ends the child
         Self(namespace)
     }
 
@@ -79,7 +80,7 @@ impl Machine {
         (node, outside)
     }
 
-    /// The file of the network namespace, as the code that makes sandboxes names it.
+    /// The path of the network namespace's file, in the form that the sandbox code uses.
     pub fn path(&self) -> PathBuf {
         format!(
             "/proc/{}/fd/{}",
@@ -94,7 +95,7 @@ impl Machine {
         self.0.run_inside(work).unwrap()
     }
 
-    /// Runs a command inside, which must succeed. Returns its output.
+    /// Runs a shell command inside the namespace and returns its output. Panics if the command fails.
     pub fn sh(&self, command: &str) -> String {
         let output = self.run(|| Command::new("sh").args(["-ec", command]).output().unwrap());
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -102,7 +103,7 @@ impl Machine {
         String::from_utf8(output.stdout).unwrap()
     }
 
-    /// Opens a node's network here.
+    /// Opens the pod network of the named node on this machine.
     pub fn open(&self, range: &str, node: &str) -> PodNetwork {
         self.run(|| PodNetwork::open(range.parse().unwrap(), node, IpFamily::V4))
             .unwrap()
@@ -133,7 +134,7 @@ impl Machine {
         });
     }
 
-    /// The answer of a server by TCP.
+    /// Connects to a server over TCP and returns the server's answer.
     pub fn ask(&self, server: &str) -> io::Result<String> {
         self.ask_within(server, ANSWER_TIMEOUT)
     }
@@ -174,7 +175,7 @@ impl Machine {
     }
 }
 
-/// The answer of a server by UDP.
+/// Sends a UDP packet to the socket's server and returns the server's answer.
 pub fn ask_udp(socket: &UdpSocket) -> io::Result<String> {
     socket.send(b"?")?;
     let mut buffer = [0; 100];

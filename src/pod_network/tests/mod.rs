@@ -1,6 +1,7 @@
-//! The crate against a real kernel: each test has network namespaces of its own and leaves the machine's network alone.
+//! Tests of this crate against a real kernel. Each test has its own network namespaces and does not change the
+//! machine's network.
 //!
-//! They need root, and the programs `ip`, `nft` and `iptables` to check the results independently.
+//! The tests need root. They also need the programs `ip`, `nft` and `iptables`, to check the results independently.
 
 mod dns;
 mod figures;

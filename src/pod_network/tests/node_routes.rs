@@ -1,4 +1,5 @@
-//! Tests of overlay, plain and WireGuard routes between two machines. The WireGuard tests need kernel support for it.
+//! Tests of the three kinds of routes between two machines: overlay, plain (no tunnel) and WireGuard. The WireGuard
+//! tests need a kernel that supports WireGuard.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -10,8 +11,8 @@ use crate::{NodeRoutes, PodNetwork, Ranges, RouteOptions, Way, WireGuardKey};
 /// The ranges of all pods.
 const CLUSTER: &str = "10.42.0.0/16,fd42::/48";
 
-/// A machine with a pod that answers at port 80. The machine with number N is 198.51.100.N and 2001:db8::N, its pod 10.42.N.2 and
-/// fd42:0:0:N::2.
+/// A machine with a pod that answers at port 80. Machine number N has the addresses 198.51.100.N and 2001:db8::N. Its
+/// pod has the addresses 10.42.N.2 and fd42:0:0:N::2.
 struct Node {
     machine: Machine,
     network: PodNetwork,
@@ -52,16 +53,16 @@ impl Node {
         })
     }
 
-    /// Makes the machine with this number the only peer. The ranges of both families go to `address`; if it is empty, each to
-    /// the machine's address of its family.
+    /// Makes the machine with this number the only peer. Both pod ranges of the peer are routed to `address`. If
+    /// `address` is empty, each range is routed to the peer's address in the range's own family.
     fn set_only_peer(&mut self, number: u8, address: &str, way: Way) {
         let ranges: Ranges = ranges(number).parse().unwrap();
-        let peer_address = [
+        let default_address = [
             format!("198.51.100.{number}"),
             format!("2001:db8::{number}"),
         ];
-        let peers = ranges.all().zip(peer_address).map(|(range, peer_address)| {
-            let address: IpAddr = address.parse().or_else(|_| peer_address.parse()).unwrap();
+        let peers = ranges.all().zip(default_address).map(|(range, default_address)| {
+            let address: IpAddr = address.parse().or_else(|_| default_address.parse()).unwrap();
             (range, (address, way))
         });
         let (routes, peers) = (&mut self.routes, peers.collect());
@@ -77,7 +78,7 @@ impl Node {
         self.machine.run(|| routes.repair()).unwrap();
     }
 
-    /// Checks that the first machine's pod reaches the second one's in both families, and keeps its address.
+    /// Checks that this machine's pod reaches machine 2's pod in both families, and that the source address is kept.
     #[track_caller]
     fn assert_connected(&self) {
         assert_eq!(
@@ -181,7 +182,7 @@ mod debian_kernel {
         let [mut one, mut two] = Node::pair(true);
         allow_only_wireguard(&one);
         allow_only_wireguard(&two);
-        // Without it, only the limit on TCP's segments makes the longest packets fit.
+        // Drop the ICMP errors for packets that are too big. Then only the limit on TCP's segment size makes packets fit.
         two.machine
             .sh("nft add chain inet wire o '{ type filter hook output priority 0; }'");
         two.machine.sh("nft add rule inet wire o icmp type destination-unreachable drop; nft add rule inet wire o icmpv6 type packet-too-big drop");
@@ -232,7 +233,7 @@ mod debian_kernel {
         one.repair();
         one.assert_connected();
 
-        // The first machine starts again, with a new key.
+        // Simulate a reboot of the first machine, which gives the machine a new key.
         one.machine.sh("ip link delete kg1");
         one.key = one.machine.run(WireGuardKey::of_machine).unwrap();
         one.restart();
@@ -248,7 +249,7 @@ mod debian_kernel {
             ""
         );
         assert!(one.pod.times_out("10.42.2.2:80"));
-        // It has no route to the first machine's pods now, and must not use its default route.
+        // The second machine now has no route to the first machine's pods, and must not use its default route for them.
         two.machine.sh("ip route add default via 198.51.100.1");
         let sent = two.machine.udp("10.42.1.2:99").send(b"secret");
         assert_eq!(
@@ -269,7 +270,7 @@ mod debian_kernel {
 }
 
 #[test]
-fn a_peer_at_the_broadcast_address_is_a_problem_and_no_error() {
+fn a_peer_at_the_broadcast_address_is_reported_without_failing_set_peers() {
     let [mut one, _two] = Node::pair(false);
     let range: crate::Range = "10.42.3.0/24".parse().unwrap();
     let broadcast: IpAddr = "198.51.100.255".parse().unwrap();

@@ -10,7 +10,7 @@ use crate::{Backends, Binding, KernelError, Overlay, PodNetwork, Protocol, Range
 
 const PORT: u16 = 7443;
 
-/// A machine with a pod, which is the other machine's peer.
+/// One of the two machines of a test. It has one pod, and an overlay to the other machine.
 pub struct Node {
     pub machine: Machine,
     pub network: PodNetwork,
@@ -39,7 +39,7 @@ impl Node {
         }
     }
 
-    /// 10.42.1.2 is a pod at 198.51.100.1, 10.42.2.2 one at 198.51.100.2.
+    /// Returns two nodes. Node 198.51.100.1 has the pod 10.42.1.2, and node 198.51.100.2 has the pod 10.42.2.2.
     pub fn pair() -> (Self, Self) {
         let (one, two) = Machine::node_and_outside();
         let ranges = ["10.42.1.0/24", "10.42.2.0/24"];
@@ -58,9 +58,9 @@ fn pods_of_two_machines_reach_each_other() {
     let (mut one, mut two) = Node::pair();
     two.pod.serve("0.0.0.0:80", "server");
     assert_eq!(one.pod.ask("10.42.2.2:80").unwrap(), "server saw 10.42.1.2");
-    let by_host = one.machine.ask("10.42.2.2:80").unwrap();
+    let answer_to_host = one.machine.ask("10.42.2.2:80").unwrap();
     assert_eq!(
-        by_host, "server saw 10.42.1.1",
+        answer_to_host, "server saw 10.42.1.1",
         "the host connects from its gateway address"
     );
 
@@ -87,7 +87,7 @@ fn pods_of_two_machines_reach_each_other() {
 }
 
 #[test]
-fn no_other_machine_asks_the_pods_dns_server() {
+fn pods_of_other_machines_cannot_reach_a_nodes_dns_server() {
     let (one, two) = Node::pair();
     two.machine.serve("10.42.2.1:53", "names");
     two.machine.serve("10.42.2.1:6443", "api");
@@ -99,24 +99,24 @@ fn no_other_machine_asks_the_pods_dns_server() {
 /// An overlay packet that wraps a packet from pod 10.42.1.9 to 10.42.2.2 (VXLAN-GPE, IPv4, UDP to port 99).
 pub fn forged_packet() -> Vec<u8> {
     let mut packet = vec![0x0c, 0, 0, 1, 0, 0, 0, 0];
-    let mut head = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
-    head.extend([10, 42, 1, 9, 10, 42, 2, 2]);
-    let words = head
+    let mut ip_header = vec![0x45, 0, 0, 32, 0, 1, 0, 0, 64, 17, 0, 0];
+    ip_header.extend([10, 42, 1, 9, 10, 42, 2, 2]);
+    let words = ip_header
         .chunks(2)
         .map(|word| (u32::from(word[0]) << 8) | u32::from(word[1]));
     let sum: u32 = words.sum();
     let sum = !(((sum >> 16) + (sum & 0xffff)) as u16);
-    head[10..12].copy_from_slice(&sum.to_be_bytes());
-    packet.extend(head);
+    ip_header[10..12].copy_from_slice(&sum.to_be_bytes());
+    packet.extend(ip_header);
     packet.extend([0, 1, 0, 99, 0, 12, 0, 0]);
     packet.extend(b"evil");
     packet
 }
 
-/// A sender that reaches the overlay's port can impersonate any pod, and so bypass every NetworkPolicy. A pod would need
-/// no privilege for that, because its packets leave with its node's address.
+/// A sender that reaches the overlay's port can impersonate any pod, and so bypass every NetworkPolicy. Even an
+/// unprivileged pod could be such a sender, because its packets leave the machine with the node's address.
 #[test]
-fn a_pod_cannot_use_the_overlay_itself() {
+fn a_pod_cannot_send_to_the_overlays_port() {
     let (one, two) = Node::pair();
     let socket = two.pod.listen_udp("0.0.0.0:99");
     let mut buffer = [0; 4];
@@ -139,7 +139,7 @@ fn a_pod_cannot_use_the_overlay_itself() {
 }
 
 #[test]
-fn the_rules_for_the_overlays_port_come_back() {
+fn flushed_rules_for_the_overlays_port_are_repaired() {
     let (mut one, _two) = Node::pair();
     let rules = |node: &Node| {
         node.machine
@@ -192,15 +192,15 @@ fn services_lead_to_pods_of_other_machines() {
         one.machine.ask("127.0.0.1:30080").unwrap(),
         "server saw 10.42.1.1"
     );
-    let by_neighbour = two.machine.ask("198.51.100.1:30080").unwrap();
+    let answer_to_neighbour = two.machine.ask("198.51.100.1:30080").unwrap();
     assert_eq!(
-        by_neighbour, "server saw 10.42.1.1",
+        answer_to_neighbour, "server saw 10.42.1.1",
         "the answer comes back through the node that was asked"
     );
 }
 
 #[test]
-fn the_longest_packets_fit() {
+fn full_size_packets_are_not_fragmented() {
     let (one, two) = Node::pair();
     let text = "x".repeat(1_000_000);
     two.pod.serve("0.0.0.0:80", text.clone().leak());
@@ -231,15 +231,15 @@ fn the_port_can_change_across_a_restart() {
     reopen(PORT + 1);
     assert!(
         one.pod.times_out("10.42.2.2:80"),
-        "the other machine listens elsewhere"
+        "the connection should time out, because the other machine uses another port"
     );
     reopen(PORT);
     assert_eq!(one.pod.ask("10.42.2.2:80").unwrap(), "server saw 10.42.1.2");
 }
 
-/// The kernel removes all routes with an address that is taken away.
+/// When an address is removed, the kernel also removes all routes that have this address as their source.
 #[test]
-fn the_gateways_address_comes_back_with_its_routes() {
+fn repair_restores_the_gateways_address_and_its_routes() {
     let (mut one, two) = Node::pair();
     two.pod.serve("0.0.0.0:80", "server");
     let (range, gateway) = ("10.43.0.0/16".parse().unwrap(), one.network.gateway());

@@ -10,7 +10,7 @@ use super::lab::Machine;
 use crate::AttachError;
 
 #[test]
-fn a_pod_reaches_host_pods_and_the_outside() {
+fn a_pod_reaches_its_host_other_pods_and_the_outside() {
     let (node, outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
@@ -56,7 +56,7 @@ fn a_pod_reaches_host_pods_and_the_outside() {
 
 #[test]
 fn only_allowed_pods_reach_the_clouds_metadata_service() {
-    const CLOUD: &str = "169.254.169.254:80";
+    const METADATA_SERVICE: &str = "169.254.169.254:80";
     let (node, outside) = Machine::node_and_outside();
     let network = node.open("10.42.1.0/24", "a");
     let (one, two) = (Machine::new(), Machine::new());
@@ -67,21 +67,21 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
     node.sh("ip route add 169.254.169.254/32 via 198.51.100.2");
     outside.serve("0.0.0.0:80", "cloud");
     network.set_metadata_access("two", true).unwrap();
-    assert!(one.times_out(CLOUD));
-    assert_eq!(two.ask(CLOUD).unwrap(), "cloud saw 198.51.100.1");
-    assert_eq!(node.ask(CLOUD).unwrap(), "cloud saw 198.51.100.1");
+    assert!(one.times_out(METADATA_SERVICE));
+    assert_eq!(two.ask(METADATA_SERVICE).unwrap(), "cloud saw 198.51.100.1");
+    assert_eq!(node.ask(METADATA_SERVICE).unwrap(), "cloud saw 198.51.100.1");
     drop(network);
     let network = node.open("10.42.1.0/24", "a");
-    assert!(two.ask(CLOUD).is_ok(), "access survives a restart");
+    assert!(two.ask(METADATA_SERVICE).is_ok(), "access survives a restart");
     network.detach("two").unwrap();
     let three = Machine::new();
-    let again = network.attach(&three.path(), "three", Some([10, 42, 1, 3].into()));
-    assert_eq!(again.unwrap(), IpAddr::from([10, 42, 1, 3]));
-    assert!(three.times_out(CLOUD), "a new pod does not inherit access");
+    let reused_address = network.attach(&three.path(), "three", Some([10, 42, 1, 3].into()));
+    assert_eq!(reused_address.unwrap(), IpAddr::from([10, 42, 1, 3]));
+    assert!(three.times_out(METADATA_SERVICE), "a new pod does not inherit access");
 }
 
 #[test]
-fn packets_leave_room_for_the_overlay() {
+fn a_pods_mtu_leaves_room_for_the_overlays_headers() {
     let (node, _outside) = Machine::node_and_outside();
     node.sh("ip link set eth0 mtu 1460"); // as in Google's cloud
     let network = node.open("10.42.1.0/24", "a");
@@ -104,11 +104,11 @@ fn fixed_and_free_addresses_are_allocated() {
         network.attach(&pods[0].path(), "0", Some(fixed)).unwrap(),
         fixed
     );
-    let again = network
+    let conflict_error = network
         .attach(&pods[1].path(), "1", Some(fixed))
         .unwrap_err();
     assert_eq!(
-        again.to_string(),
+        conflict_error.to_string(),
         "address 10.42.1.4 is not free in 10.42.1.0/29"
     );
     for reserved in [0, 1, 7, 8] {
@@ -135,10 +135,10 @@ fn fixed_and_free_addresses_are_allocated() {
         allocated,
         [2, 3, 5, 6].map(|last| IpAddr::from([10, 42, 1, last]))
     );
-    let full = network
+    let full_error = network
         .attach(&Machine::new().path(), "5", None)
         .unwrap_err();
-    assert!(matches!(full, AttachError::Full(_)), "{full}");
+    assert!(matches!(full_error, AttachError::Full(_)), "{full_error}");
 
     network.detach("3").unwrap();
     assert_eq!(
@@ -158,7 +158,7 @@ fn a_pod_keeps_its_address_and_connections_over_a_restart() {
     network.attach(&dead.path(), "dead", None).unwrap();
     pod.serve_udp("0.0.0.0:53", "pod");
     let flow = node.udp("10.42.1.9:53");
-    drop(network); // as if it had been killed: nothing runs at its end
+    drop(network); // like a killed process, `drop` cleans nothing up
 
     let network = node.open("10.42.1.0/24", "a");
     let expected = BTreeMap::from([
@@ -215,7 +215,7 @@ fn a_recreated_pod_keeps_its_address() {
 #[test]
 fn half_made_interface_of_a_killed_process_is_removed() {
     let (node, _outside) = Machine::node_and_outside();
-    node.sh("ip link add kgp0a2a0102 type veth peer name other"); // killed before it had set the alias
+    node.sh("ip link add kgp0a2a0102 type veth peer name other"); // no alias, as a killed process leaves it
     node.sh("ip link add kgp0a2a0202 type veth peer name another"); // outside our range, so it must stay
     let network = node.open("10.42.1.0/24", "a");
     assert_eq!(network.pods(), BTreeMap::new());
@@ -328,7 +328,7 @@ fn a_pod_cannot_forge_its_source_address() {
     assert_eq!(
         &buffer[..size],
         b"truth",
-        "packets on one wire keep their order, so the first was dropped"
+        "the forged packet should be dropped, so the genuine packet should arrive first"
     );
 }
 

@@ -10,7 +10,8 @@ use std::time::Duration;
 use super::lab::Machine;
 use crate::{Allowed, IpFamily, Peers, PodNetwork, PodPolicy, Policies, Ports, Protocol};
 
-/// A node with the pods 10.42.1.2, .3 and .4, which answer at the ports 80 and 81, and a machine outside of it.
+/// A node with three pods, and an outside machine. The pods answer at ports 80 and 81. They are named after the last
+/// octet of their addresses: pod 2 is 10.42.1.2, and the others are pods 3 and 4.
 struct Node {
     machine: Machine,
     outside: Machine,
@@ -19,8 +20,8 @@ struct Node {
     _network: PodNetwork,
 }
 
-fn pod(last: u8) -> IpAddr {
-    IpAddr::from([10, 42, 1, last])
+fn pod(last_octet: u8) -> IpAddr {
+    IpAddr::from([10, 42, 1, last_octet])
 }
 
 impl Node {
@@ -61,7 +62,7 @@ impl Node {
         self.policies.replace(all).unwrap();
     }
 
-    /// Which of pod 3, pod 4, the outside machine and the node can connect to a port of pod 2.
+    /// The clients that can connect to this port of pod 2. Tries pod 3, pod 4, the outside machine and the node.
     fn clients_reaching(&self, port: u16) -> Vec<&'static str> {
         let clients = [
             ("3", &self.pods[1]),
@@ -79,7 +80,7 @@ impl Node {
     }
 }
 
-/// Whether a server answers. A refused client gets no error, so it has to wait.
+/// Whether a server answers. A blocked client gets no error, so this function waits for a timeout in that case.
 fn can_reach(client: &Machine, server: &str) -> bool {
     client
         .ask_within(server, Duration::from_millis(1_500))
@@ -129,7 +130,8 @@ fn ingress_is_limited_to_the_allowed_peers_and_ports() {
         ports: tcp(80, 80),
     }));
     assert_eq!(node.clients_reaching(80), ["3", "outside", "node"]);
-    // The most exceptions that the API accepts. One rule with all of them was refused, or too long for netlink.
+    // Use as many exceptions as the API accepts. Regression test: a single rule with all these exceptions was refused
+    // by the kernel, or was too long for netlink.
     let others =
         (0..1_022).map(|number| format!("10.{}.{}.0/25", 100 + number / 250, number % 250));
     let all = others.chain(["10.42.1.3/32", "255.0.0.0/8"].map(str::to_owned));
@@ -168,7 +170,7 @@ fn egress_is_limited_to_the_allowed_peers_and_the_pod_itself() {
 }
 
 #[test]
-fn a_pod_without_rules_has_no_connections_and_without_policies_there_is_no_table() {
+fn an_unlisted_pod_is_blocked_until_the_policies_are_cleared() {
     let mut node = Node::new();
     let known = BTreeMap::from([(pod(3), PodPolicy::default())]);
     node.policies.replace(known).unwrap();

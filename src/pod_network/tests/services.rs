@@ -41,7 +41,7 @@ impl Node {
         }
     }
 
-    fn set(&mut self, binding: Binding, endpoints: &[u8], sticky: bool) {
+    fn set_endpoints(&mut self, binding: Binding, endpoints: &[u8], sticky: bool) {
         self.services
             .update(&BTreeMap::from([(binding, backends(endpoints, sticky))]))
             .unwrap();
@@ -83,7 +83,7 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 #[test]
 fn connections_are_balanced_among_the_endpoints() {
     let mut node = Node::new();
-    node.set(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], false);
     assert_eq!(
         answering_servers(&node.pods[0], WEB),
         names(["2", "3", "4"]),
@@ -105,7 +105,7 @@ fn connections_are_balanced_among_the_endpoints() {
         "the host connects from its gateway address"
     );
 
-    node.set(binding_at(WEB, Protocol::Tcp), &[3], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[3], false);
     assert_eq!(answering_servers(&node.pods[0], WEB), names(["3"]));
     assert_eq!(
         node.pods[0].ask(WEB).unwrap(),
@@ -117,10 +117,10 @@ fn connections_are_balanced_among_the_endpoints() {
 #[test]
 fn a_service_without_endpoints_refuses_at_once() {
     let mut node = Node::new();
-    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
-    node.set(binding_at(WEB, Protocol::Tcp), &[], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[], false);
     for client in [&node.pods[0], &node.machine] {
-        // More attempts than the kernel's ICMP rate limit would answer.
+        // Make so many attempts that refusals by ICMP would exceed the kernel's rate limit.
         for unserved in [WEB, "10.43.0.20:81", "10.43.9.9:80"].repeat(10) {
             assert_eq!(
                 client.ask(unserved).unwrap_err().kind(),
@@ -134,7 +134,7 @@ fn a_service_without_endpoints_refuses_at_once() {
 #[test]
 fn a_node_port_is_reached_from_outside_and_by_localhost() {
     let mut node = Node::new();
-    node.set(
+    node.set_endpoints(
         Binding {
             address: None,
             protocol: Protocol::Tcp,
@@ -170,7 +170,7 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
         protocol: Protocol::Tcp,
         port: 30080,
     };
-    node.set(node_port, &[2, 3, 4], true);
+    node.set_endpoints(node_port, &[2, 3, 4], true);
     assert_eq!(
         answering_servers(&node.pods[0], "198.51.100.1:30080").len(),
         1
@@ -179,7 +179,7 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
         answering_servers(&node.outside, "198.51.100.1:30080").len(),
         1
     );
-    node.set(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], true);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2, 3, 4], true);
     let before = answering_servers(&node.pods[0], WEB);
     assert_eq!(before.len(), 1);
     let removed = [2, 3, 4]
@@ -190,7 +190,7 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
         .into_iter()
         .filter(|last| *last != removed)
         .collect();
-    node.set(binding_at(WEB, Protocol::Tcp), &remaining, true);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &remaining, true);
     assert_eq!(
         answering_servers(&node.pods[0], WEB),
         before,
@@ -199,36 +199,36 @@ fn service_affinity_clusterip_and_service_affinity_nodeport() {
 }
 
 #[test]
-fn udp_clients_leave_a_lost_endpoint() {
+fn udp_flows_move_away_from_a_removed_endpoint() {
     let mut node = Node::new();
     let dns = binding_at("10.43.0.10:53", Protocol::Udp);
-    node.set(dns, &[2], false);
+    node.set_endpoints(dns, &[2], false);
     let client = node.pods[2].udp("10.43.0.10:53");
     assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
-    node.set(dns, &[3], false);
+    node.set_endpoints(dns, &[3], false);
     assert_eq!(
         ask_udp(&client).unwrap(),
         "3 saw 10.42.1.4",
         "the same socket reaches the new endpoint"
     );
-    node.set(dns, &[], false);
+    node.set_endpoints(dns, &[], false);
     assert_eq!(
         ask_udp(&client).unwrap_err().kind(),
         ErrorKind::ConnectionRefused
     );
-    node.set(dns, &[2], false);
+    node.set_endpoints(dns, &[2], false);
     assert_eq!(ask_udp(&client).unwrap(), "2 saw 10.42.1.4");
 }
 
 #[test]
 fn services_survive_a_restart_and_a_flush() {
     let mut node = Node::new();
-    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
     node.services = open(&node.machine, &node.network);
     assert_eq!(
         answering_servers(&node.pods[1], WEB),
         names(["2"]),
-        "the old rules stay until the first replace"
+        "the old rules should stay until the first call of `replace`"
     );
     let wanted = BTreeMap::from([(
         binding_at("10.43.0.21:80", Protocol::Tcp),
@@ -253,7 +253,7 @@ fn services_survive_a_restart_and_a_flush() {
         names(["3"])
     );
     node.machine.sh("nft delete table ip kagero_services");
-    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
     assert_eq!(
         answering_servers(&node.pods[1], "10.43.0.21:80"),
         names(["3"]),
@@ -265,7 +265,7 @@ fn services_survive_a_restart_and_a_flush() {
 #[test]
 fn clients_of_an_outside_address_are_answered() {
     let mut node = Node::new();
-    node.set(binding_at("198.51.100.1:80", Protocol::Tcp), &[2, 3], false);
+    node.set_endpoints(binding_at("198.51.100.1:80", Protocol::Tcp), &[2, 3], false);
     assert_eq!(
         answering_servers(&node.outside, "198.51.100.1:80"),
         names(["2", "3"])
@@ -279,7 +279,7 @@ fn clients_of_an_outside_address_are_answered() {
 #[test]
 fn removing_the_last_node_removes_the_rules_and_routes_of_services() {
     let mut node = Node::new();
-    node.set(binding_at(WEB, Protocol::Tcp), &[2], false);
+    node.set_endpoints(binding_at(WEB, Protocol::Tcp), &[2], false);
     drop(node.services);
     node.network.remove().unwrap();
     let leftovers = node.machine.sh("nft list tables; ip route");
@@ -301,7 +301,7 @@ mod debian_kernel {
     #[ignore = "needs tests/debian-kernel"]
     fn a_service_passes_sctp_on() {
         let mut node = Node::new();
-        node.set(binding_at(WEB, Protocol::Sctp), &[2], false);
+        node.set_endpoints(binding_at(WEB, Protocol::Sctp), &[2], false);
         let socket = |pod: &Machine| {
             let sctp = Some(ipproto::SCTP);
             pod.run(|| net::socket(AddressFamily::INET, SocketType::STREAM, sctp))
@@ -319,7 +319,8 @@ mod debian_kernel {
     }
 }
 
-/// Sixty such Services with a hundred ports each were too long for the socket, and a node then served no Service at all.
+/// Regression test. With 60 sticky Services of 100 ports each, the table was too large for the netlink socket. The node
+/// then served no Service at all.
 #[test]
 fn a_table_of_more_than_sixteen_megabytes_is_written() {
     let mut node = Node::new();

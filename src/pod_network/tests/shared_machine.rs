@@ -71,9 +71,9 @@ fn nft_understands_our_table() {
     assert_eq!(node.sh("nft list table ip kagero-a"), TABLE);
 }
 
-/// Docker and ufw do this to every machine they run on.
+/// Docker and ufw set the policy of the `FORWARD` chain to `DROP` on every machine that they run on.
 #[test]
-fn pods_pass_where_iptables_drops_what_is_forwarded() {
+fn pods_have_connectivity_when_the_iptables_forward_policy_is_drop() {
     let (node, outside) = Machine::node_and_outside();
     node.sh("iptables -P FORWARD DROP; iptables -A FORWARD -i docker0 -j ACCEPT");
     let network = node.open("10.42.1.0/24", "a");
@@ -113,7 +113,7 @@ fn pods_pass_where_iptables_drops_what_is_forwarded() {
 }
 
 #[test]
-fn pods_pass_where_an_older_iptables_drops_what_is_forwarded() {
+fn pods_have_connectivity_when_the_legacy_iptables_forward_policy_is_drop() {
     let (node, outside) = Machine::node_and_outside();
     outside.serve("0.0.0.0:80", "outside");
     node.sh("iptables-legacy -P FORWARD DROP");
@@ -187,7 +187,7 @@ fn nodes_share_a_machine() {
 }
 
 #[test]
-fn a_range_that_the_machine_reaches_elsewhere_is_refused() {
+fn a_range_that_overlaps_an_existing_route_is_refused() {
     let (machine, _outside) = Machine::node_and_outside();
     machine.sh("ip route add 10.42.0.0/16 via 198.51.100.2"); // a company's VPN, say
     let before = machine.sh("ip addr; ip route");
@@ -215,17 +215,17 @@ fn a_vpn_that_takes_the_default_route_does_not_overlap_pods() {
     );
     machine.sh("ip route add 0.0.0.0/1 dev vpn; ip route add 128.0.0.0/1 dev vpn");
     let network = machine.open("10.42.1.0/24", "a");
-    assert_eq!(network.mtu(), 1364, "packets must fit into the VPN's");
+    assert_eq!(network.mtu(), 1364, "packets should fit the VPN's MTU");
 }
 
-/// A node that is gone may have had our range, and its pods may still run.
+/// A former node on this machine may have had the same range, and that node's pods may still run.
 #[test]
-fn addresses_of_another_nodes_pods_are_not_given() {
+fn addresses_of_another_nodes_pods_are_not_allocated() {
     let (machine, _outside) = Machine::node_and_outside();
-    let gone = machine.open("10.42.1.0/24", "gone");
+    let former_node = machine.open("10.42.1.0/24", "gone");
     let survivor = Machine::new();
-    gone.attach(&survivor.path(), "survivor", None).unwrap();
-    drop(gone);
+    former_node.attach(&survivor.path(), "survivor", None).unwrap();
+    drop(former_node);
     let network = machine.open("10.42.1.0/24", "a");
     let address = network.attach(&Machine::new().path(), "pod", None).unwrap();
     assert_eq!(address.to_string(), "10.42.1.3");
@@ -239,7 +239,7 @@ fn addresses_of_another_nodes_pods_are_not_given() {
 }
 
 #[test]
-fn a_clusters_range_may_have_routes_of_earlier_processes_but_no_others() {
+fn check_range_accepts_routes_of_earlier_processes_and_refuses_other_routes() {
     let (machine, _outside) = Machine::node_and_outside();
     let check = || machine.run(|| crate::check_range("10.42.0.0/16".parse().unwrap()));
     let (network, pod) = (machine.open("10.42.1.0/24", "a"), Machine::new());

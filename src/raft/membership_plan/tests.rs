@@ -3,7 +3,7 @@
 use super::*;
 use crate::raft::{Configuration, PeerProgress};
 
-/// A situation. Peer 1 leads; every peer is in zone `z<number>` unless the test changes that.
+/// The input of the plan. Peer 1 is the leader. Peer N is in zone `zN` unless the test sets another zone.
 #[derive(Debug)]
 struct Scenario {
     status: Status,
@@ -75,7 +75,7 @@ impl Scenario {
         self.status
             .progress
             .get_mut(&PeerId(peer))
-            .expect("a member other than the leader")
+            .expect("tests ask only for members other than the leader")
     }
 
     fn with_dead(mut self, peers: &[u64]) -> Self {
@@ -106,7 +106,7 @@ fn a_healthy_cluster_is_not_changed() {
 }
 
 #[test]
-fn only_a_leader_outside_a_joint_change_plans() {
+fn there_is_no_plan_on_a_follower_or_during_a_joint_change() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]).with_dead(&[3]);
     assert_eq!(scenario.plan(), Some(voters(&[1, 2, 4])));
     scenario.status.configuration.outgoing = set(&[1, 2]);
@@ -117,7 +117,7 @@ fn only_a_leader_outside_a_joint_change_plans() {
 }
 
 #[test]
-fn a_proven_dead_voter_is_swapped_at_once_and_a_silent_one_after_ten_seconds() {
+fn a_voter_is_replaced_when_proven_dead_or_silent_for_ten_seconds() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
     scenario.progress(3).silent = Duration::from_millis(9_999);
     assert_eq!(scenario.plan(), None);
@@ -154,7 +154,7 @@ fn an_even_number_of_living_voters_does_not_shrink() {
 }
 
 #[test]
-fn five_with_two_dead_shrink_to_three_and_with_one_dead_do_not() {
+fn five_voters_shrink_to_three_only_if_two_are_dead() {
     let scenario = Scenario::new(5, &[1, 2, 3, 4, 5], &[]);
     assert_eq!(scenario.with_dead(&[4, 5]).plan(), Some(voters(&[1, 2, 3])));
     assert_eq!(
@@ -166,7 +166,7 @@ fn five_with_two_dead_shrink_to_three_and_with_one_dead_do_not() {
 }
 
 #[test]
-fn voters_grow_by_odd_steps() {
+fn voters_grow_only_to_an_odd_number() {
     assert_eq!(Scenario::new(3, &[1], &[2]).plan(), None);
     assert_eq!(
         Scenario::new(3, &[1], &[2, 3]).plan(),
@@ -178,7 +178,7 @@ fn voters_grow_by_odd_steps() {
 }
 
 #[test]
-fn fewer_wanted_voters_keep_the_leader() {
+fn the_leader_stays_when_fewer_voters_are_wanted() {
     assert_eq!(Scenario::new(1, &[1, 2, 3], &[]).plan(), Some(voters(&[1])));
 }
 
@@ -203,11 +203,11 @@ fn an_evicting_voter_is_replaced_by_a_standby() {
     assert_eq!(scenario.plan(), Some(voters(&[1, 3, 4])));
     let mut no_standby = Scenario::new(3, &[1, 2, 3], &[]);
     no_standby.candidate(2).evicting = true;
-    assert_eq!(no_standby.plan(), None, "nobody to replace it");
+    assert_eq!(no_standby.plan(), None, "no standby can replace peer 2");
 }
 
-/// Regression test. One of three voters is dead and one has a termination notice. The plan replaced both at once, with
-/// two standbys that had just died together.
+/// Regression test. Of three voters, one was dead and one had a termination notice. The plan replaced both voters at
+/// once, and chose two standbys that had just died together.
 #[test]
 fn remaining_voters_are_a_quorum() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]).with_dead(&[3]);
@@ -220,23 +220,24 @@ fn remaining_voters_are_a_quorum() {
     let mut later = Scenario::new(3, &[1, 2, 4], &[5]);
     later.candidate(2).evicting = true;
     assert_eq!(later.plan(), Some(voters(&[1, 4, 5])));
-    let mut two = Scenario::new(3, &[1, 2, 3], &[4, 5]);
+    let mut two_evicting = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     for peer in [2, 3] {
-        two.candidate(peer).evicting = true;
+        two_evicting.candidate(peer).evicting = true;
     }
-    assert_eq!(two.plan(), Some(voters(&[1, 2, 4])));
-    let mut five = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]);
+    assert_eq!(two_evicting.plan(), Some(voters(&[1, 2, 4])));
+    let mut five_voters = Scenario::new(5, &[1, 2, 3, 4, 5], &[6, 7]);
     for peer in [4, 5] {
-        five.candidate(peer).evicting = true;
+        five_voters.candidate(peer).evicting = true;
     }
     assert_eq!(
-        five.plan(),
+        five_voters.plan(),
         Some(voters(&[1, 2, 3, 6, 7])),
-        "two of five go at once"
+        "two of five voters should be replaced at once"
     );
 }
 
-/// Regression test. Two machines died. The standby on one of them had replaced a living voter, so no quorum was left.
+/// Regression test. Two machines died together. The plan had replaced a living voter with the standby on one of these
+/// machines, so no quorum was left.
 #[test]
 fn an_evicting_voter_stays_while_its_successors_may_have_died() {
     for silent in [3, 4] {
@@ -249,8 +250,8 @@ fn an_evicting_voter_stays_while_its_successors_may_have_died() {
     }
 }
 
-/// Regression test. One of three voters vanished silently, then another got a termination notice. The plan did nothing
-/// until the first counted as dead, and the second terminated while two standbys were idle.
+/// Regression test. One of three voters vanished silently, then a second voter got a termination notice. The plan waited
+/// for the silent voter to count as dead. Meanwhile the second voter terminated, although two standbys were available.
 #[test]
 fn a_notice_does_not_wait_for_a_silent_voter_to_count_as_dead() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
@@ -261,17 +262,17 @@ fn a_notice_does_not_wait_for_a_silent_voter_to_count_as_dead() {
     assert_eq!(
         scenario.plan(),
         Some(voters(&[1, 2, 4])),
-        "the silent voter goes first"
+        "the silent voter should be replaced first"
     );
-    let mut then = Scenario::new(3, &[1, 2, 4], &[5]);
-    then.candidate(2).evicting = true;
-    assert_eq!(then.plan(), Some(voters(&[1, 4, 5])));
+    let mut next_step = Scenario::new(3, &[1, 2, 4], &[5]);
+    next_step.candidate(2).evicting = true;
+    assert_eq!(next_step.plan(), Some(voters(&[1, 4, 5])));
     scenario.progress(2).silent = Duration::from_secs(1);
-    assert_eq!(scenario.plan(), None, "no quorum is heard");
+    assert_eq!(scenario.plan(), None, "too few voters have answered");
 }
 
 #[test]
-fn without_a_voters_notice_a_silent_voter_has_its_ten_seconds() {
+fn a_silent_voter_stays_for_ten_seconds_if_no_voter_has_a_notice() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4, 5]);
     scenario.progress(3).silent = Duration::from_secs(9);
     assert_eq!(scenario.plan(), None);
@@ -281,10 +282,10 @@ fn without_a_voters_notice_a_silent_voter_has_its_ten_seconds() {
     assert_eq!(scenario.plan(), None, "a better zone is no reason to hurry");
 }
 
-/// The new standby must have answered recently. So must the voter with the notice, because it has to vote for the
-/// change.
+/// The standby must have answered recently. The voter with the termination notice must have answered recently too,
+/// because it has to vote for the change.
 #[test]
-fn a_silent_voter_is_not_swapped_for_one_that_may_have_died_with_another() {
+fn a_silent_voter_stays_while_the_standby_or_the_evicting_voter_may_be_dead() {
     for silent in [2, 4] {
         let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
         scenario.candidate(2).evicting = true;
@@ -309,10 +310,10 @@ fn a_notice_replaces_or_removes_two_silent_voters_of_five() {
     assert_eq!(scenario(&[6, 7]).plan(), Some(voters(&[1, 2, 3, 6, 7])));
     let mut lost = scenario(&[6, 7]);
     lost.progress(3).silent = Duration::from_secs(1);
-    assert_eq!(lost.plan(), None, "no quorum is heard");
+    assert_eq!(lost.plan(), None, "too few voters have answered");
 }
 
-/// The possible states of a member: silent for no time, briefly, for a second or for ten; with or without a termination
+/// The possible states of a member: for how many milliseconds it has been silent, and whether it has a termination
 /// notice.
 const MEMBER_STATES: [(u64, bool); 6] = [
     (0, false),
@@ -323,8 +324,8 @@ const MEMBER_STATES: [(u64, bool); 6] = [
     (10_000, false),
 ];
 
-/// Assume that every peer that did not answer very recently is dead, and that all new voters have died since. If the
-/// current voters still have a quorum then, the new set must have one too.
+/// Assumes the worst case: every peer that did not answer very recently is dead, and all new voters have just died. If
+/// the current voters still have a quorum in that case, the planned voters must have a quorum too.
 #[test]
 fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
     let scenarios: [(&[u64], &[u64]); 2] = [(&[1, 2, 3], &[4, 5]), (&[1, 2, 3, 4, 5], &[6])];
@@ -346,19 +347,19 @@ fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
             let Some(Change::SetVoters(next)) = scenario.plan() else {
                 continue;
             };
-            let heard = |peer: &&PeerId| {
+            let is_heard_voter = |peer: &&PeerId| {
                 current.contains(&peer.0)
                     && (peer.0 == 1 || scenario.status.progress[peer].silent.is_zero())
             };
             let has_quorum =
-                |all: &BTreeSet<PeerId>| all.iter().filter(heard).count() >= majority(all.len());
+                |voter_set: &BTreeSet<PeerId>| voter_set.iter().filter(is_heard_voter).count() >= majority(voter_set.len());
             if has_quorum(&scenario.status.configuration.voters) {
                 steps += 1;
-                assert!(has_quorum(&next), "{scenario:?} makes {next:?}");
+                assert!(has_quorum(&next), "{next:?} has no quorum in {scenario:?}");
             }
         }
     }
-    assert!(steps > 500, "{steps} steps were looked at");
+    assert!(steps > 500, "only {steps} steps were checked");
 }
 
 #[test]
@@ -412,7 +413,7 @@ fn a_standby_of_a_crowded_zone_is_removed() {
     assert_eq!(scenario.plan(), None, "somebody may have died");
     scenario.progress(2).silent = Duration::ZERO;
     scenario.candidate(7).zone = "a".into();
-    assert_eq!(scenario.plan(), None, "two of five would be no worse");
+    assert_eq!(scenario.plan(), None, "a swap would not improve the spread");
 }
 
 #[test]
@@ -445,8 +446,8 @@ fn a_surplus_standby_is_removed() {
     );
 }
 
-/// A voter, and the standby that would replace a voter with a notice, ended together a moment ago. Their connections
-/// were seen to break, but their last messages still count as recent.
+/// A voter and a standby died together a moment ago. The standby would have replaced another voter, which has a
+/// termination notice. The connections of the two dead peers broke, but their last messages still count as recent.
 #[test]
 fn no_living_voter_is_replaced_while_a_process_was_seen_gone() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
@@ -474,7 +475,7 @@ fn dead_learners_are_removed() {
 }
 
 #[test]
-fn candidates_become_learners_up_to_the_standbys() {
+fn candidates_become_learners_until_there_are_enough_standbys() {
     let mut scenario = Scenario::new(3, &[1, 2, 3], &[4]);
     scenario.candidate(7);
     scenario.candidate(6).zone = "z1".into();
@@ -495,14 +496,14 @@ fn a_dead_member_does_not_count_as_a_standby() {
 }
 
 #[test]
-fn silent_leaving_dead_or_unwilling_node_is_not_added() {
-    let unfit: [fn(&mut Candidate); 4] = [
+fn a_node_that_is_silent_evicting_dead_or_non_voting_is_not_added() {
+    let disqualifications: [fn(&mut Candidate); 4] = [
         |c| c.silent = Duration::from_secs(6),
         |c| c.evicting = true,
         |c| c.proven_dead = true,
         |c| c.may_vote = false,
     ];
-    for disqualify in unfit {
+    for disqualify in disqualifications {
         let mut scenario = Scenario::new(3, &[1], &[]);
         disqualify(scenario.candidate(7));
         assert_eq!(scenario.plan(), None);

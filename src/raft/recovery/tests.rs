@@ -1,4 +1,4 @@
-//! Tests which answers allow a recovery, and every reason that forbids one.
+//! Tests which reports from nodes allow a recovery, and every reason for refusing a recovery.
 
 use bytes::Bytes;
 
@@ -40,7 +40,7 @@ struct Case {
 }
 
 impl Case {
-    /// Only these peers answer, each with a log that ends at this (term, index).
+    /// A case in which only the peers in `answers` answer. Each tuple is (peer number, last term, last index).
     fn new(learners: &[u64], answers: &[(u64, Term, Index)]) -> Self {
         let configuration = configuration(learners);
         let mut case = Self {
@@ -123,7 +123,7 @@ fn evidence(plan: &RecoveryPlan, number: u64) -> Option<Evidence> {
 }
 
 #[test]
-fn a_lone_survivor_wins_when_the_operator_vouches_for_the_rest() {
+fn a_lone_survivor_wins_when_the_operator_declares_the_others_dead() {
     let plan = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n2", "n3"]).plan();
     let plan = plan.unwrap();
     assert_eq!((plan.winner, plan.epoch, plan.term), (id(1), 1, 9));
@@ -156,29 +156,29 @@ fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
         address: "other:7443".into(),
         ..process(2)
     };
-    for elsewhere in [name, machine, address, moved] {
+    for other_process in [name, machine, address, moved] {
         let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
-        case.add_report(22, elsewhere.clone(), None);
+        case.add_report(22, other_process.clone(), None);
         let refused = case.error_text();
-        assert!(refused.contains("n2 (voter)"), "{elsewhere:?}: {refused}");
+        assert!(refused.contains("n2 (voter)"), "{other_process:?}: {refused}");
     }
 }
 
 #[test]
 fn the_greatest_last_term_wins_then_the_greatest_index_and_learners_count() {
-    let winner = |two: (Term, Index), learner: (Term, Index)| {
-        let answers = [(1, 4, 8), (4, two.0, two.1), (5, learner.0, learner.1)];
+    let winner = |peer_4: (Term, Index), peer_5: (Term, Index)| {
+        let answers = [(1, 4, 8), (4, peer_4.0, peer_4.1), (5, peer_5.0, peer_5.1)];
         let case = Case::new(&[4, 5], &answers).with_dead(&["n2", "n3"]);
         case.plan().unwrap().winner
     };
-    assert_eq!(winner((3, 99), (4, 7)), id(1), "terms before lengths");
+    assert_eq!(winner((3, 99), (4, 7)), id(1), "the later term should win");
     assert_eq!(winner((4, 9), (4, 8)), id(4));
     assert_eq!(winner((4, 9), (5, 2)), id(5));
     assert_eq!(winner((4, 8), (4, 8)), id(1), "a voter wins a tie");
 }
 
 #[test]
-fn a_later_epochs_log_wins_however_short() {
+fn the_log_of_a_later_epoch_wins_even_if_it_is_shorter() {
     let answers = [(1, 9, 99), (4, 2, 3)];
     let mut case = Case::new(&[4], &answers).with_dead(&["n2", "n3"]);
     case.summary(4).position.epoch = 1;
@@ -227,8 +227,8 @@ fn silence_does_not_prove_a_death() {
     );
 }
 
-/// A standby does not vote, but it may win. Two recoveries that each miss the other's standbys could both start an
-/// epoch.
+/// A standby (a learner) does not vote, but its log may win. If silent standbys were ignored, two recoveries that cannot
+/// reach each other's standbys could both start an epoch.
 #[test]
 fn a_silent_standby_must_be_proven_dead_too() {
     let case = Case::new(&[4], &[(1, 4, 8)]).with_dead(&["n2", "n3"]);
@@ -252,8 +252,8 @@ fn an_unknown_name_is_an_error() {
     assert_eq!(case.plan(), Err(RecoveryRefused::UnknownName { name }));
 }
 
-/// The contact data comes from another version, so the member's name is unknown. The operator can still declare it
-/// dead.
+/// A member's name is unknown if another version of Kagero wrote its contact data. The operator can still declare the
+/// member dead, by giving its peer id (its incarnation).
 #[test]
 fn a_member_without_a_known_name_is_named_by_its_incarnation() {
     let incarnation = id(3).to_string();
@@ -283,7 +283,7 @@ fn a_living_majority_needs_no_recovery() {
 }
 
 #[test]
-fn a_majority_that_promised_cannot_elect_and_may_be_recovered() {
+fn recovery_is_allowed_if_a_living_majority_has_promised_a_later_epoch() {
     let mut case = Case::new(&[], &[(1, 4, 8), (2, 4, 9)]).with_dead(&["n3"]);
     for number in [1, 2] {
         let summary = case.summary(number);
@@ -355,20 +355,20 @@ fn node_without_state_cannot_recover() {
 #[test]
 fn a_removed_member_cannot_recover() {
     let mut case = Case::new(&[4], &[(1, 4, 8), (4, 4, 9)]).with_dead(&["n2", "n3"]);
-    let mut without = case.summary(4).configuration.clone();
-    without.voters.remove(&id(1));
-    without.contacts.remove(&id(1));
-    case.summary(4).configuration = without;
+    let mut without_peer_1 = case.summary(4).configuration.clone();
+    without_peer_1.voters.remove(&id(1));
+    without_peer_1.contacts.remove(&id(1));
+    case.summary(4).configuration = without_peer_1;
     let name = "n1".to_owned();
     assert_eq!(case.plan(), Err(RecoveryRefused::NotMember { name }));
 }
 
-/// This peer led, committed a configuration without itself, and stepped down. The other peers that had its last entries
-/// died.
+/// Peer 9 was the leader, committed a configuration without itself, and stepped down. The other peers that had peer 9's
+/// last entries died.
 #[test]
 fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
-    let case = |left_out: (Term, Index), member: (Term, Index)| {
-        let answers = [(1, member.0, member.1), (9, left_out.0, left_out.1)];
+    let case = |removed_peer: (Term, Index), member: (Term, Index)| {
+        let answers = [(1, member.0, member.1), (9, removed_peer.0, removed_peer.1)];
         let mut case = Case::new(&[], &answers).with_dead(&["n2", "n3"]);
         case.processes.insert(id(9), process(9));
         case.plan().unwrap()
@@ -376,7 +376,7 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
     let plan = case((4, 9), (4, 8));
     assert_eq!((plan.winner, plan.position.index), (id(9), 9));
     let survivors: Vec<_> = plan.survivors().map(|(id, _, _)| id).collect();
-    assert_eq!(survivors, [id(1), id(9)], "both promise");
+    assert_eq!(survivors, [id(1), id(9)], "both peers should be survivors");
     let winner = &plan.members[&id(9)];
     assert_eq!((winner.votes, &winner.contact[..]), (false, &b"n9"[..]));
     let mut alone = Case::new(&[], &[(9, 4, 9)]).with_dead(&["n1", "n2", "n3"]);
@@ -385,8 +385,8 @@ fn a_removed_leader_wins_if_no_member_has_its_last_entries() {
         alone.plan_of(id(9)),
         Err(RecoveryRefused::NotMember { name: "n9".into() })
     );
-    for (left_out, member) in [((4, 8), (4, 8)), ((3, 9), (4, 8))] {
-        let plan = case(left_out, member);
+    for (removed_peer, member) in [((4, 8), (4, 8)), ((3, 9), (4, 8))] {
+        let plan = case(removed_peer, member);
         assert_eq!(plan.winner, id(1));
         assert!(!plan.members.contains_key(&id(9)));
     }

@@ -1,7 +1,6 @@
 //! A cluster in memory: peers, their state machines, and the messages between them.
 //!
-//! The scripts decide what is delivered. Random faults and their invariants are tested in the simulation
-//! (`sim/src/core`).
+//! The test scripts decide which messages are delivered. Random faults are tested in the simulation (`sim/src/core`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -20,12 +19,12 @@ pub const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 0 };
 
 /// A state machine that stores every command.
 #[derive(Debug, Default)]
-pub struct Machine {
+pub struct StateMachine {
     pub applied: Index,
     pub commands: Vec<Bytes>,
 }
 
-impl Machine {
+impl StateMachine {
     fn apply(&mut self, entry: &Entry) {
         self.applied = entry.index;
         if let Payload::Command(command) = &entry.payload {
@@ -51,7 +50,7 @@ impl Machine {
 #[derive(Debug)]
 pub struct Node {
     pub raft: Raft,
-    pub machine: Machine,
+    pub machine: StateMachine,
 }
 
 /// Output of a step, except messages.
@@ -75,7 +74,7 @@ pub struct Cluster {
     pub in_flight: VecDeque<Envelope>,
     /// Ordered pairs of peers that cannot reach each other.
     pub cut: BTreeSet<(PeerId, PeerId)>,
-    /// Events since they were last taken.
+    /// The events that the test has not taken yet.
     pub events: Vec<(PeerId, Event)>,
     seed: u64,
 }
@@ -93,7 +92,7 @@ impl Cluster {
         }
     }
 
-    /// Starts these peers with one configuration.
+    /// Starts a new cluster whose initial voters are `founders`.
     pub fn bootstrap(&mut self, founders: &[PeerId]) {
         let configuration = Configuration {
             voters: founders.iter().copied().collect(),
@@ -108,19 +107,19 @@ impl Cluster {
         }
     }
 
-    /// Starts a new incarnation.
+    /// Starts a new peer. Its id must not have been used before.
     pub fn start(&mut self, peer: PeerId, start: Start) {
         let entropy = StdRng::seed_from_u64(self.seed.wrapping_add(peer.0));
         let raft = Raft::new(self.config.clone(), peer, CLUSTER, start, self.now, entropy);
-        let machine = Machine {
+        let machine = StateMachine {
             applied: raft.log.commit(),
             commands: Vec::new(),
         };
         let previous = self.nodes.insert(peer, Node { raft, machine });
-        assert!(previous.is_none(), "an incarnation is never used again");
+        assert!(previous.is_none(), "a peer id should never be reused");
     }
 
-    /// Stops a process for good.
+    /// Stops a peer permanently.
     pub fn crash(&mut self, peer: PeerId) {
         self.nodes.remove(&peer);
     }
@@ -175,11 +174,11 @@ impl Cluster {
             }));
         }
         if let Some(snapshot) = &ready.restore {
-            node.machine = Machine::decode(snapshot.index, &snapshot.data);
+            node.machine = StateMachine::decode(snapshot.index, &snapshot.data);
             events.push(Event::Restored(snapshot.index));
         }
         for entry in &ready.committed {
-            assert_eq!(entry.index, node.machine.applied + 1, "applied in order");
+            assert_eq!(entry.index, node.machine.applied + 1, "entries should be applied in order");
             node.machine.apply(entry);
         }
         if !ready.committed.is_empty() {

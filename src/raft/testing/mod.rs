@@ -1,4 +1,5 @@
-//! Tests of the whole core: a small cluster in memory, scripts, and the membership plan at production timings.
+//! Tests of the whole Raft core on a small in-memory cluster: scripted tests, and tests of the membership plan with the
+//! timeouts used in production.
 //!
 //! Random faults are tested in the simulation (`sim/src/core`).
 

@@ -1,6 +1,7 @@
-//! Tests how fast the core and the membership plan together repair a cluster, at production timings.
+//! Tests how fast the Raft core and the membership plan together repair a cluster, with the timeouts used in production.
 //!
-//! The network has no faults here. Peers die, others join, and the leader's plan is carried out as its actor would.
+//! The network has no faults here. Peers die and other peers join. The test carries out the membership plan, as the
+//! leader's actor does in production.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,9 +11,9 @@ use bytes::Bytes;
 use super::cluster::{Cluster, contact};
 use crate::raft::{Candidate, Config, Input, Limits, PeerId, Role, Start, plan_membership};
 
-/// The simulated clock advances by this much; a message takes no longer.
+/// The simulated clock advances by this much in each step. A message takes at most one step to arrive.
 const STEP: Duration = Duration::from_millis(1);
-/// How often the leader plans.
+/// The leader runs the membership plan once in this many steps.
 const PLAN_EVERY_STEPS: u64 = 100;
 
 struct World {
@@ -36,7 +37,7 @@ impl World {
         self.cluster.start(PeerId(peer), Start::Join);
     }
 
-    /// The process dies. Every other peer sees its connection break, even before the last messages arrive.
+    /// Kills a peer's process. Every other peer sees the connection break, even before the last messages arrive.
     fn kill(&mut self, peer: PeerId) {
         self.vanish(peer);
         for other in self.cluster.nodes.keys().copied().collect::<Vec<_>>() {
@@ -50,12 +51,12 @@ impl World {
     }
 
     /// Lets time pass until `is_done` is true, and returns how long that took.
-    fn run_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) -> Duration {
+    fn run_until(&mut self, goal: &str, is_done: impl Fn(&Self) -> bool) -> Duration {
         let since = self.cluster.now;
         while !is_done(self) {
             self.step();
             let waited = self.cluster.now.saturating_sub(since);
-            assert!(waited < Duration::from_secs(60), "never: {what}");
+            assert!(waited < Duration::from_secs(60), "timed out waiting for {goal}");
         }
         self.cluster.now.saturating_sub(since)
     }
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// Whether there are three living voters, and all of them know it.
+    /// Whether there are three living voters, and all three have the leader's configuration.
     fn is_healthy(&self) -> bool {
         let Some(leader) = self.cluster.leader() else {
             return false;
@@ -151,7 +152,7 @@ fn a_vanished_leader_is_replaced_after_an_election_timeout() {
 }
 
 #[test]
-fn one_founder_grows_to_three_voters_and_replaces_each_that_dies() {
+fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
     let mut world = World::new(1, 1);
     world.run_until("a first leader", World::has_leader);
     for peer in 2..=4 {
@@ -162,12 +163,12 @@ fn one_founder_grows_to_three_voters_and_replaces_each_that_dies() {
         world.propose();
         let leader = world.cluster.leader().expect("there is a leader");
         let configuration = world.cluster.nodes[&leader].raft.log.configuration();
-        let victim = *configuration.voters.first().expect("three voters");
+        let victim = *configuration.voters.first().expect("the cluster has three voters");
         world.kill(victim);
         world.join(next);
         let limit = if next % 2 == 0 {
             world.proven_dead.insert(victim);
-            // If the victim led, the new leader must first see a standby keep up for a second.
+            // If the victim was the leader, the new leader needs a second to see that a standby has caught up.
             Duration::from_millis(1_500)
         } else {
             // A silent voter counts as dead only after ten seconds.

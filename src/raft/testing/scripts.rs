@@ -1,19 +1,20 @@
 //! Runs `src/raft/testscripts/*`: commands for a small cluster, each followed by its output.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo nextest run raft::testing::scripts` replaces the output with the current one; review the
-//! difference before you commit it. Commands (peers by number):
+//! `UPDATE_GOLDENFILES=1 cargo nextest run raft::testing::scripts` replaces the expected output with the actual output.
+//! Review the changes before you commit them. These are the commands; numbers such as `1` name peers:
 //!
 //! - `cluster 1 2 3 [log_entries_kept=N] [log_bytes_kept=N] [append=N] [chunk=N] [window=N] [uncommitted=N]`: starts a
 //!   new cluster with these voters
-//! - `join 4`, `crash 3`, `unreachable 1 3` (peer 1 sees 3's process gone), `campaign 2` (its election timeout ends)
+//! - `join 4`, `crash 3`, `unreachable 1 3` (peer 1 sees that peer 3's process is gone), `campaign 2` (peer 2's
+//!   election timeout ends)
 //! - `propose 1 a b`, `read 1`, `transfer 1 2`, `change 1 add=4 | remove=4 | voters="1 2 4"`
-//! - `deliver [from=1] [to=2] [turns=N]`: delivers the messages in flight, then those that they cause, until none are
-//!   left
+//! - `deliver [from=1] [to=2] [turns=N]`: delivers the messages in flight, then the messages sent in response, until no
+//!   messages are left
 //! - `lose [from=1] [to=2]`, `double`, `reverse`: loses the messages in flight, duplicates them, or reverses their
 //!   order
 //! - `cut 1 2`, `mend`: cuts the connection between two peers; restores all connections
 //! - `tick MS`: time passes in steps of 5 ms and peers act, but nothing is delivered
-//! - `run MS`: the same, but every message is delivered at once; only events are shown
+//! - `run MS`: like `tick`, but every message is delivered at once; only events are shown
 //! - `status [1]`, `log 1`, `machine 1`, `counters 1`
 //! - `forge 2 epoch=1`: sends a message from another epoch to peer 2
 
@@ -150,7 +151,7 @@ impl Script {
             }
             "read" => Input::Read(self.new_tag()),
             "change" => Input::Reconfigure(self.new_tag(), change(args)?),
-            "forge" => Input::Message(forged(to, args)?),
+            "forge" => Input::Message(forged_envelope(to, args)?),
             name => return Err(format!("no command {name}").into()),
         };
         self.cluster.step(to, input);
@@ -174,11 +175,11 @@ impl Script {
         Ok(())
     }
 
-    fn advance_time(&mut self, millis: u64, deliver: bool) {
+    fn advance_time(&mut self, millis: u64, should_deliver: bool) {
         for _ in 0..millis / 5 {
             self.cluster.now += Duration::from_millis(5);
             self.cluster.tick();
-            while deliver && let Some(envelope) = self.cluster.in_flight.pop_front() {
+            while should_deliver && let Some(envelope) = self.cluster.in_flight.pop_front() {
                 self.cluster.deliver(envelope);
             }
         }
@@ -267,13 +268,13 @@ fn change(args: &mut ArgumentConsumer<'_>) -> Outcome<Change> {
     if let Some(removed) = keyed_argument(args, "remove")? {
         return Ok(Change::RemoveLearners([PeerId(removed)].into()));
     }
-    let voters: String = keyed_argument(args, "voters")?.ok_or("change what?")?;
+    let voters: String = keyed_argument(args, "voters")?.ok_or("`change` needs add=, remove= or voters=")?;
     let voters = voters.split(' ').filter(|voter| !voter.is_empty());
     let voters: Result<_, _> = voters.map(|voter| voter.parse().map(PeerId)).collect();
     Ok(Change::SetVoters(voters?))
 }
 
-fn forged(to: PeerId, args: &mut ArgumentConsumer<'_>) -> Outcome<Envelope> {
+fn forged_envelope(to: PeerId, args: &mut ArgumentConsumer<'_>) -> Outcome<Envelope> {
     let cluster = ClusterId {
         id: keyed_argument(args, "cluster")?.unwrap_or(CLUSTER.id),
         epoch: keyed_argument(args, "epoch")?.unwrap_or(0),
@@ -295,7 +296,7 @@ macro_rules! scripts {
         #[test]
         fn $name() {
             let path = concat!("../raft/testscripts/", stringify!($name));
-            goldenscript::run(&mut Script::new(), path).expect("the script runs as written");
+            goldenscript::run(&mut Script::new(), path).expect("the script should give its expected output");
         }
     )*};
 }

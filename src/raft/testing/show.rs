@@ -1,4 +1,4 @@
-//! Texts for events and a peer's status in test scripts; `raft/show.rs` has the rest.
+//! Formats events and a peer's status for test scripts. `raft/show.rs` formats messages, entries and configurations.
 
 use super::cluster::{Cluster, Event};
 use crate::raft::Rejected;
