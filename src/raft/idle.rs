@@ -7,7 +7,11 @@
 //! is noticed at once, as always. Only timers change, so safety is not affected. Idle peers also free their
 //! logs, because no member lags.
 //!
-//! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely in this case.
+//! The leader and the followers extend their timeouts by the pause, so an idle cluster tolerates the same delays as a
+//! busy cluster. The cost is that a follower notices a silent failure up to one pause later, and a leader up to two
+//! pauses later. A closed connection is still noticed at once. Only timers change, so safety is not affected.
+//!
+//! CockroachDB ("quiescence") and TiKV ("hibernate regions") stop heartbeats completely while they are idle.
 
 use std::time::Duration;
 
@@ -30,7 +34,7 @@ impl Raft {
         }
     }
 
-    /// Called after a round of heartbeats. If the leader is idle, postpones the next round and announces that.
+    /// Called after a round of heartbeats. If the leader is idle, postpones the next round and tells the members.
     pub(super) fn pause_if_idle(&mut self) {
         let RoleState::Leader(leadership) = &mut self.role else {
             return;
@@ -73,7 +77,7 @@ impl Raft {
     /// The longest time between two ticks.
     pub(super) fn tick_interval(&self) -> Duration {
         let pause = match &self.role {
-            // The time of its next heartbeat is its only deadline.
+            // The next heartbeat is a leader's only deadline.
             RoleState::Leader(_) => self.config.idle_pause(),
             _ if self.leader.is_some() && self.forwarding.waiting() == 0 => self.leader_pause,
             _ => Duration::ZERO,
