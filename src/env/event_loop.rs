@@ -51,7 +51,10 @@ mod tests {
     async fn blocking_the_thread_is_recorded_as_lag() {
         let registry = Registry::new();
         measure(&registry).unwrap();
-        assert!(measure(&registry).is_err(), "a second registration should fail");
+        assert!(
+            measure(&registry).is_err(),
+            "a second registration should fail"
+        );
         tokio::task::yield_now().await;
         thread::sleep(2 * INTERVAL);
         tokio::time::sleep(Duration::from_millis(1)).await;

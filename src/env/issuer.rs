@@ -165,7 +165,10 @@ impl Server {
         let document: Discovery =
             serde_json::from_slice(&self.get(&url).await?).map_err(|error| error.to_string())?;
         if document.issuer != self.url {
-            return Err(format!("the discovery document names another issuer: {:?}", document.issuer));
+            return Err(format!(
+                "the discovery document names another issuer: {:?}",
+                document.issuer
+            ));
         }
         let keys = self.get(&document.jwks_uri).await?;
         IssuerKeys::parse(&keys).map_err(|error| error.to_string())

@@ -317,7 +317,10 @@ mod tests {
             let (one, two) = content.split_at(length / 3);
             let pieces = [one, &[], two].map(Bytes::copy_from_slice);
             assert!(our_store.create(&name, pieces.to_vec()).await.unwrap());
-            assert_eq!(our_store.read(&name, u64::MAX).await.unwrap().unwrap(), content);
+            assert_eq!(
+                our_store.read(&name, u64::MAX).await.unwrap().unwrap(),
+                content
+            );
             let stored = bucket.objects.borrow()[&name].clone();
             assert!(!stored.windows(4).any(|part| part == b"xxxx"));
         }

@@ -51,7 +51,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn long_timers_fire_together_and_never_late() {
         let millis = Duration::from_millis;
-        assert_eq!(delay(millis(1_200)), millis(1_200), "delays should be exact before `align`");
+        assert_eq!(
+            delay(millis(1_200)),
+            millis(1_200),
+            "delays should be exact before `align`"
+        );
         align();
         advance(millis(100)).await;
         let first = deadline(millis(1_000));

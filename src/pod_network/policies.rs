@@ -209,7 +209,10 @@ fn table(family: IpFamily, pods: &BTreeMap<IpAddr, PodPolicy>) -> Transaction {
     let mut table = Transaction::new(family, TABLE)
         .recreate_table()
         .add_set(KNOWN_PODS_SET, &[Field::Address], Values::None)
-        .add_elements(KNOWN_PODS_SET, &elements(family, pods.keys(), address_element))
+        .add_elements(
+            KNOWN_PODS_SET,
+            &elements(family, pods.keys(), address_element),
+        )
         .add_set(HAIRPIN_SET, &[Field::Address, Field::Address], Values::None)
         .add_elements(HAIRPIN_SET, &elements(family, pods.keys(), hairpin_element));
     for (chains, peer) in [
@@ -280,11 +283,17 @@ fn add_forward_chains(table: Transaction) -> Transaction {
         )
         .add_rule(
             "new",
-            &[payload(Part::Source(family), R0), verdict_map(EGRESS_MAP, R0)],
+            &[
+                payload(Part::Source(family), R0),
+                verdict_map(EGRESS_MAP, R0),
+            ],
         )
         .add_rule(
             "new",
-            &[payload(Part::Destination(family), R0), verdict_map(INGRESS_MAP, R0)],
+            &[
+                payload(Part::Destination(family), R0),
+                verdict_map(INGRESS_MAP, R0),
+            ],
         )
         .add_chain(LAST_CHAIN, Some(hook))
         .add_rule(LAST_CHAIN, &jump_if_new)

@@ -133,7 +133,9 @@ impl Services {
         }
         self.rows = changes
             .iter()
-            .filter_map(|(binding, backends)| Some((*binding, self.desired_row(*binding, backends)?)))
+            .filter_map(|(binding, backends)| {
+                Some((*binding, self.desired_row(*binding, backends)?))
+            })
             .collect();
         self.load()?;
         self.delete_stale_flows(|_| true)
@@ -375,16 +377,21 @@ impl Difference {
     /// Deletions come first, because changing an element's value means deleting the element and adding it again.
     fn into_transaction(self, family: IpFamily) -> Transaction {
         let start = Transaction::new(family, TABLE);
-        let with_deletions = self.deleted.iter().fold(start, |transaction, (map, elements)| {
-            transaction.delete_elements(map, elements)
-        });
+        let with_deletions = self
+            .deleted
+            .iter()
+            .fold(start, |transaction, (map, elements)| {
+                transaction.delete_elements(map, elements)
+            });
         self.append_additions_to(with_deletions)
     }
 
     fn append_additions_to(&self, transaction: Transaction) -> Transaction {
-        self.added.iter().fold(transaction, |transaction, (map, elements)| {
-            transaction.add_elements(map, elements)
-        })
+        self.added
+            .iter()
+            .fold(transaction, |transaction, (map, elements)| {
+                transaction.add_elements(map, elements)
+            })
     }
 }
 

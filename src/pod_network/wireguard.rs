@@ -229,7 +229,9 @@ impl Settings {
             &name,
         ))?;
         let family_id = responses.first().and_then(|response| {
-            let id = body_and_attributes(response, HEADER_BYTES).1.get(FAMILY_ID)?;
+            let id = body_and_attributes(response, HEADER_BYTES)
+                .1
+                .get(FAMILY_ID)?;
             Some(u16::from_ne_bytes(id.try_into().ok()?))
         });
         let family_id = family_id.ok_or(Errno::NOENT)?;
@@ -238,14 +240,24 @@ impl Settings {
 
     fn set(&mut self, change: impl FnOnce(Attributes) -> Attributes) -> Result<(), Errno> {
         let attributes = change(Attributes::new().text(device::NAME, WIREGUARD_DEVICE));
-        let message = Message::new(self.family_id, flags::ACK, &generic_header(device::SET), &attributes);
+        let message = Message::new(
+            self.family_id,
+            flags::ACK,
+            &generic_header(device::SET),
+            &attributes,
+        );
         self.socket.perform(&[message]).map_err(|error| error.errno)
     }
 
     /// Reads all settings. The first response has the keys. A long list of peers is spread over several responses.
     fn get(&mut self) -> Result<Vec<Vec<u8>>, Errno> {
         let name = Attributes::new().text(device::NAME, WIREGUARD_DEVICE);
-        let request = Message::new(self.family_id, flags::DUMP, &generic_header(device::GET), &name);
+        let request = Message::new(
+            self.family_id,
+            flags::DUMP,
+            &generic_header(device::GET),
+            &name,
+        );
         self.socket.query(&request)
     }
 

@@ -193,7 +193,8 @@ pub fn check_no_overlap(links: &mut Links, range: Range) -> Result<(), OpenError
         let route = route.destination;
         let is_range_or_host = route == range || route.prefix() == range.family().bytes() * 8;
         let is_on_loopback = device.index == LOOPBACK_INDEX && is_range_or_host;
-        let is_ours = device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_route_to_other_node;
+        let is_ours =
+            device.name.starts_with(DEVICE_PREFIX) || is_on_loopback || is_route_to_other_node;
         if route.overlaps(range) && !is_default(route) && !is_ours {
             let device = device.name;
             return Err(OpenError::Overlaps {

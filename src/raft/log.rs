@@ -192,7 +192,10 @@ impl Log {
 
     /// Raises the commit index, which must not pass the end of the log.
     pub(super) fn commit_to(&mut self, index: Index) {
-        assert!(index <= self.last(), "the commit index should be in the log");
+        assert!(
+            index <= self.last(),
+            "the commit index should be in the log"
+        );
         while self.commit < index {
             self.commit += 1;
             let entry = self.get(self.commit).expect("commit is never below base");

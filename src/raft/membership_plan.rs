@@ -118,7 +118,8 @@ struct Plan<'a> {
 impl Plan<'_> {
     fn change_voters(&self) -> Option<Change> {
         let safe_voters = |should_heed_notices| {
-            let voters = self.limit_to_safe_step(self.best_voters(should_heed_notices), should_heed_notices);
+            let voters =
+                self.limit_to_safe_step(self.best_voters(should_heed_notices), should_heed_notices);
             self.is_safe(&voters, should_heed_notices).then_some(voters)
         };
         let voters = safe_voters(true).or_else(|| safe_voters(false))?;

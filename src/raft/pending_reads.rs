@@ -52,7 +52,11 @@ pub struct SentBatch {
 impl Forwarding {
     /// Number of reads that wait, whether or not the leader has been asked.
     pub fn waiting(&self) -> usize {
-        self.waiting.len() + self.sent_batch.as_ref().map_or(0, |sent_batch| sent_batch.tags.len())
+        self.waiting.len()
+            + self
+                .sent_batch
+                .as_ref()
+                .map_or(0, |sent_batch| sent_batch.tags.len())
     }
 }
 

@@ -202,7 +202,8 @@ impl Progress {
     /// Whether the member's process was reported gone and has sent nothing since. A message that arrives within one
     /// heartbeat after the report does not count, because it may have been sent before the report.
     fn is_gone(&self, heartbeat: Duration) -> bool {
-        self.gone_at.is_some_and(|gone_at| self.heard_at < gone_at + heartbeat)
+        self.gone_at
+            .is_some_and(|gone_at| self.heard_at < gone_at + heartbeat)
     }
 
     /// Discards what is in flight and starts again after the last index known to match.
@@ -313,7 +314,11 @@ mod tests {
         let mut progress = replicating();
         assert_eq!(progress.window(&config), Some(80));
         progress.on_sent(11, 70);
-        assert_eq!(progress.window(&config), Some(30), "30 bytes should be left");
+        assert_eq!(
+            progress.window(&config),
+            Some(30),
+            "30 bytes should be left"
+        );
         progress.on_sent(12, 10);
         assert_eq!(
             progress.window(&config),
@@ -378,7 +383,10 @@ mod tests {
         }
         progress.on_matched(11, 0, 11, at(1_000));
         assert!(progress.caught_up(ROUND_TIMEOUT, at(1_000)));
-        assert!(!progress.caught_up(ROUND_TIMEOUT, at(1_500)), "silent too long");
+        assert!(
+            !progress.caught_up(ROUND_TIMEOUT, at(1_500)),
+            "silent too long"
+        );
         progress.on_tick(ROUND_TIMEOUT, at(1_500));
         progress.on_matched(11, 0, 11, at(1_510));
         assert!(

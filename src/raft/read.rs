@@ -83,7 +83,9 @@ impl Raft {
         let refusal = self.not_leader();
         let sent_batch = self.forwarding.sent_batch.take();
         let waiting = std::mem::take(&mut self.forwarding.waiting);
-        let tags = sent_batch.into_iter().flat_map(|sent_batch| sent_batch.tags);
+        let tags = sent_batch
+            .into_iter()
+            .flat_map(|sent_batch| sent_batch.tags);
         for tag in tags.chain(waiting) {
             self.out.ready.reads.push((tag, Err(refusal.clone())));
         }

@@ -374,7 +374,10 @@ impl Evaluation<'_> {
             epoch: promised.max().unwrap_or_default().saturating_add(1),
             winner,
             position,
-            term: summaries().map(|summary| summary.term).max().unwrap_or_default(),
+            term: summaries()
+                .map(|summary| summary.term)
+                .max()
+                .unwrap_or_default(),
             members,
         })
     }

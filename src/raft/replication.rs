@@ -105,7 +105,10 @@ impl Raft {
                 .log
                 .find_match_hint(prev.min(self.log.last()), prev_term);
             let hint = hint.max(self.log.commit());
-            let hint_term = self.log.term(hint).expect("the log has all terms from commit to last");
+            let hint_term = self
+                .log
+                .term(hint)
+                .expect("the log has all terms from commit to last");
             let refusal = Message::AppendRefused {
                 prev,
                 hint,
@@ -126,7 +129,10 @@ impl Raft {
         let Some(progress) = self.record_reply(from, round) else {
             return;
         };
-        assert!(matched <= last, "a follower matched beyond the leader's log");
+        assert!(
+            matched <= last,
+            "a follower matched beyond the leader's log"
+        );
         let was_sending_snapshot = matches!(progress.state, State::Snapshot(_));
         progress.on_matched(matched, base, last, now);
         if was_sending_snapshot && matches!(progress.state, State::Replicate) {

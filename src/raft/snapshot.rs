@@ -181,8 +181,9 @@ impl Raft {
 
 impl Leadership {
     fn may_request_snapshot(&self, now: Duration) -> bool {
-        self.snapshot_request
-            .is_none_or(|(_, requested_at)| now.saturating_sub(requested_at) >= SNAPSHOT_REQUEST_TIMEOUT)
+        self.snapshot_request.is_none_or(|(_, requested_at)| {
+            now.saturating_sub(requested_at) >= SNAPSHOT_REQUEST_TIMEOUT
+        })
     }
 }
 

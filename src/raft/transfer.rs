@@ -55,10 +55,7 @@ impl Raft {
 
     pub(super) fn on_timeout_now(&mut self, from: PeerId) {
         let is_sender_accepted = self.leader == Some(from) || self.leader.is_none();
-        if is_sender_accepted
-            && self.may_campaign()
-            && !matches!(self.role, RoleState::Leader(_))
-        {
+        if is_sender_accepted && self.may_campaign() && !matches!(self.role, RoleState::Leader(_)) {
             self.campaign(true);
         }
     }

@@ -89,7 +89,8 @@ impl MetricQuery {
                 name,
             } => {
                 let subject_kind = AnyKind::of_type(view, api_version, kind);
-                let subject_kind = subject_kind.ok_or_else(|| format!("there is no {kind} of {api_version}"))?;
+                let subject_kind =
+                    subject_kind.ok_or_else(|| format!("there is no {kind} of {api_version}"))?;
                 vec![subject_kind.row().prefix(), name.clone()]
             }
             Subject::External => Vec::new(),

@@ -128,16 +128,19 @@ impl Preemptor<'_, '_> {
             .skip(start)
             .chain(cluster.nodes.iter().take(start));
         let others = others.filter(|(name, _)| nominated != Some(&***name));
-        let options = nominated_entry.into_iter().chain(others).filter_map(|(name, state)| {
-            let (victims, violations) =
-                self.select_victims(name, state, cluster, cache, budgets)?;
-            let is_not_nominated = nominated != Some(&**name);
-            Some((
-                victim_cost(&victims, violations, is_not_nominated),
-                name,
-                victims,
-            ))
-        });
+        let options = nominated_entry
+            .into_iter()
+            .chain(others)
+            .filter_map(|(name, state)| {
+                let (victims, violations) =
+                    self.select_victims(name, state, cluster, cache, budgets)?;
+                let is_not_nominated = nominated != Some(&**name);
+                Some((
+                    victim_cost(&victims, violations, is_not_nominated),
+                    name,
+                    victims,
+                ))
+            });
         let options = options.take(NODES_COMPARED_MAX);
         let (_, node, victims) = options.min_by(|(one, ..), (other, ..)| one.cmp(other))?;
         for victim in &victims {

@@ -312,7 +312,10 @@ fn schedule_hostport_conflict() {
         )
     };
     let single_node = cache(&[node("n1", "4", "8Gi")]);
-    let plan = run(&single_node, &[port("a", "0.0.0.0"), port("b", "127.0.0.1")]);
+    let plan = run(
+        &single_node,
+        &[port("a", "0.0.0.0"), port("b", "127.0.0.1")],
+    );
     assert_eq!((plan.bindings.len(), plan.unschedulable.len()), (1, 1));
 }
 
@@ -480,7 +483,12 @@ fn pods_of_one_controller_form_one_class_even_if_their_env_differs() {
         .1
     };
     let pods: Vec<_> = (0..30)
-        .map(|n| (ObjectKey::new("default", format!("web-{n:04}")), pod_with_env(n)))
+        .map(|n| {
+            (
+                ObjectKey::new("default", format!("web-{n:04}")),
+                pod_with_env(n),
+            )
+        })
         .collect();
     assert_eq!(
         super::classes::classes(&pods, false, &mut Vec::new()).len(),

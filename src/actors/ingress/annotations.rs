@@ -73,7 +73,8 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let text = |name: &str| get(name).filter(|text| !text.is_empty()).map(str::to_owned);
     let mut closed_reason = annotations.and_then(unsupported_restriction);
     let mut reject_invalid = |name: &str| {
-        let reason = || format!("closed: the value of the annotation {NGINX_PREFIX}{name} cannot be read");
+        let reason =
+            || format!("closed: the value of the annotation {NGINX_PREFIX}{name} cannot be read");
         closed_reason.get_or_insert_with(reason);
     };
     let mut ranges = |name: &str| {
@@ -177,7 +178,8 @@ mod tests {
 
     fn settings_of(pairs: &[(&str, &str)]) -> AnnotationSettings {
         let pairs = pairs.iter();
-        let pairs = pairs.map(|(name, value)| (format!("{NGINX_PREFIX}{name}"), (*value).to_owned()));
+        let pairs =
+            pairs.map(|(name, value)| (format!("{NGINX_PREFIX}{name}"), (*value).to_owned()));
         read(Some(&pairs.collect()))
     }
 

@@ -170,7 +170,13 @@ impl Dispatcher {
         };
         let epoch = leading.cluster.map_or(0, |cluster| cluster.epoch);
         let initial_pods = leading.initial.of_node(&ready.name);
-        let adoptions = adoptions(&leading.cache, &ready.name, epoch, &ready.held, &initial_pods);
+        let adoptions = adoptions(
+            &leading.cache,
+            &ready.name,
+            epoch,
+            &ready.held,
+            &initial_pods,
+        );
         if adoptions.is_empty() {
             return leading.assign_all(&ready.name);
         }
@@ -350,13 +356,18 @@ impl LeaderState {
             None => self.placed.remove(key),
         };
         let reads_at = |placed_pod: &PlacedPod| (placed_pod.node.clone(), placed_pod.reads.clone());
-        let (read_before, read_now) = (before.as_ref().map(reads_at), current.as_ref().map(reads_at));
+        let (read_before, read_now) = (
+            before.as_ref().map(reads_at),
+            current.as_ref().map(reads_at),
+        );
         if read_before != read_now {
             read_before.inspect(|(node, reads)| self.readers.remove_pod(node, reads));
             read_now.inspect(|(node, reads)| self.readers.add_pod(node, reads));
         }
         let is_unmoved = |before: &PlacedPod| {
-            let current = current.as_ref().map(|current| (&current.node, &current.uid));
+            let current = current
+                .as_ref()
+                .map(|current| (&current.node, &current.uid));
             current == Some((&before.node, &before.uid))
         };
         before.filter(|before| !is_unmoved(before))

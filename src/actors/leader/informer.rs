@@ -65,7 +65,11 @@ pub struct CacheChanged {
 #[derive(Message, Clone)]
 #[rtype(result = "()")]
 pub struct CacheEnded(
-    #[expect(dead_code, reason = "only held, so that the last reader frees the cache")] Arc<RetiredCache>,
+    #[expect(
+        dead_code,
+        reason = "only held, so that the last reader frees the cache"
+    )]
+    Arc<RetiredCache>,
 );
 
 /// A former leader's cache. Freeing it takes a second with 150,000 pods, so it is freed on a worker thread when the
@@ -279,7 +283,11 @@ impl Handler<Applied> for Informer {
             }
             State::Complete(cache) => {
                 let (changes, unreadable) = cache.apply(&events);
-                assert_eq!(cache.revision(), view.revision(), "the cache has missed an event");
+                assert_eq!(
+                    cache.revision(),
+                    view.revision(),
+                    "the cache has missed an event"
+                );
                 log_unreadable(unreadable);
                 self.release.on_changes(cache, &changes);
                 announce_changes(&self.readers, cache, changes, &events);

@@ -198,7 +198,11 @@ mod tests {
             usage_missing: true,
             ..NodeDescription::default()
         };
-        for description in [with_cpu_seconds(1_000), without_usage, with_cpu_seconds(1_004)] {
+        for description in [
+            with_cpu_seconds(1_000),
+            without_usage,
+            with_cpu_seconds(1_004),
+        ] {
             meter.observe("n", &description, &metrics);
             assert_eq!(metrics.memory.with_label_values(&["n"]).get(), 7);
             tokio::time::advance(Duration::from_secs(2)).await;

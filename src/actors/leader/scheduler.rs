@@ -515,7 +515,12 @@ impl Handler<Submitted> for Scheduler {
         let now = self.clock.now();
         let mut replies = message.replies.into_iter();
         let mut events = Vec::new();
-        for Attempt { pod, is_binding, event } in message.attempts {
+        for Attempt {
+            pod,
+            is_binding,
+            event,
+        } in message.attempts
+        {
             let reply = replies.next();
             if let Some(Err(status)) = &reply {
                 tracing::debug!(%pod, is_binding, %status, "a scheduler's write failed");
@@ -568,7 +573,11 @@ impl Scheduler {
         };
         match revision {
             Some(revision) if revision > leading.applied => {
-                leading.bound_by_revision.entry(revision).or_default().push(pod);
+                leading
+                    .bound_by_revision
+                    .entry(revision)
+                    .or_default()
+                    .push(pod);
             }
             _ => self.finish_binding(&pod, now),
         }

@@ -211,13 +211,19 @@ mod tests {
         quota_metrics.used.set(94 << 20);
         alarm.send(BecameLeader { term, view }).await.unwrap();
         advance_seconds(5).await;
-        assert!(reasons.try_recv().is_err(), "the alarm should be off below 95 %");
+        assert!(
+            reasons.try_recv().is_err(),
+            "the alarm should be off below 95 %"
+        );
         quota_metrics.no_space.inc();
         advance_seconds(5).await;
         assert_eq!(reasons.try_recv().unwrap(), "StateFull");
         quota_metrics.used.set(91 << 20);
         advance_seconds(60).await;
-        assert!(reasons.try_recv().is_err(), "the alarm should stay on above 90 %");
+        assert!(
+            reasons.try_recv().is_err(),
+            "the alarm should stay on above 90 %"
+        );
         quota_metrics.used.set(89 << 20);
         advance_seconds(20).await;
         quota_metrics.no_space.inc();

@@ -308,7 +308,11 @@ mod tests {
                 with_occupant(worker, PeerId(3)),
                 (403, true),
             ),
-            ("no process responds at the shared address", worker, (503, true)),
+            (
+                "no process responds at the shared address",
+                worker,
+                (503, true),
+            ),
             (
                 "the new worker has another address",
                 with_occupant(other_address, HOLDER),

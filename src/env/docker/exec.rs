@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::errors;
 use crate::env::exec::{
-    AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize, forward_stdin,
-    exec_from_stream,
+    AttachSpec, EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize,
+    exec_from_stream, forward_stdin,
 };
 use crate::env::native::{dial, exec_from_socket};
 use crate::env::network::Network;

@@ -177,7 +177,10 @@ fn addresses(summary: &ContainerSummary) -> Vec<IpAddr> {
     let networks = settings.and_then(|settings| settings.networks.as_ref());
     let endpoints = networks.into_iter().flatten().map(|(_, endpoint)| endpoint);
     let ip_strings = endpoints.flat_map(|e| [e.ip_address.clone(), e.global_ipv6_address.clone()]);
-    let mut ips: Vec<IpAddr> = ip_strings.flatten().filter_map(|ip| ip.parse().ok()).collect();
+    let mut ips: Vec<IpAddr> = ip_strings
+        .flatten()
+        .filter_map(|ip| ip.parse().ok())
+        .collect();
     ips.sort();
     ips
 }

@@ -35,7 +35,8 @@ impl DockerRuntime {
         let content_hash = program.content_hash(entrypoint).map_err(read_error)?;
         let self_label = format!("{name}.{:016x}", fingerprint(&entrypoint));
         let old_images = self.self_images(&self_label).await.map_err(pull_error)?;
-        let is_same = |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content_hash);
+        let is_same =
+            |image: &&ImageSummary| image.labels.get(labels::CONTENT) == Some(&content_hash);
         if let Some(same_image) = old_images.iter().find(is_same) {
             self.tag_image(&same_image.id, name, &tag).await?;
             return Ok(full_name);

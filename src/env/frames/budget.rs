@@ -65,7 +65,10 @@ mod tests {
         let budget = Budget::default();
         let (mut greedy, mut modest) = (budget.share(), budget.share());
         assert!(greedy.hold(UNFINISHED_BYTES_MAX));
-        assert!(modest.hold(1_000), "a connection below its share should stay open");
+        assert!(
+            modest.hold(1_000),
+            "a connection below its share should stay open"
+        );
         assert!(!greedy.hold(UNFINISHED_BYTES_MAX));
         drop(greedy);
         assert!(

@@ -14,7 +14,9 @@ use tokio::net::unix::pipe;
 use tokio::sync::Semaphore;
 
 use super::{NativeRuntime, run_blocking};
-use crate::env::exec::{AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, exec_from_stream};
+use crate::env::exec::{
+    AttachSpec, CommandIo, Exec, ExecError, ExecSpec, TerminalSize, exec_from_stream,
+};
 use crate::env::tcp;
 
 /// The maximum number of commands that can be starting in one pod at the same time.
@@ -156,7 +158,9 @@ pub(in crate::env) fn dial(
     reason = "no simulation has network namespaces"
 )]
 pub(in crate::env) fn exec_from_socket(stream: std::net::TcpStream) -> Result<Exec, ExecError> {
-    tcp::from_std(stream).map(exec_from_stream).map_err(engine_error)
+    tcp::from_std(stream)
+        .map(exec_from_stream)
+        .map_err(engine_error)
 }
 
 fn reader(file: OwnedFd) -> io::Result<Box<dyn AsyncRead + Unpin>> {

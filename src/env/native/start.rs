@@ -154,8 +154,14 @@ impl Parts {
             memory_bytes: limits.memory_bytes,
             pids: None,
         };
-        self.containers.set_limits(id, &resources).map_err(engine_error)?;
-        if is_pod_limit_set { Ok(()) } else { set_pod_limit() }
+        self.containers
+            .set_limits(id, &resources)
+            .map_err(engine_error)?;
+        if is_pod_limit_set {
+            Ok(())
+        } else {
+            set_pod_limit()
+        }
     }
 
     fn description(

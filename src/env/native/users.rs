@@ -116,7 +116,11 @@ mod tests {
         };
         let take = || ranges.allocate(PodUsers::OwnIfPossible);
         let taken: BTreeSet<_> = (1..RANGES_MAX).map(|_| take().unwrap().unwrap()).collect();
-        assert_eq!(taken.len(), RANGES_MAX as usize - 1, "the ranges should be distinct");
+        assert_eq!(
+            taken.len(),
+            RANGES_MAX as usize - 1,
+            "the ranges should be distinct"
+        );
         assert!(take().unwrap_err().contains("lower --max-pods"));
         assert_eq!(ranges.allocate(PodUsers::Host), Ok(None));
         ranges.release(5 * POD_USERS);

@@ -142,7 +142,9 @@ async fn grpc_server() -> String {
                         responder.send_response(head, true).unwrap();
                         return;
                     }
-                    let mut body = responder.send_response(head.body(()).unwrap(), false).unwrap();
+                    let mut body = responder
+                        .send_response(head.body(()).unwrap(), false)
+                        .unwrap();
                     let frame = Bytes::from(vec![0, 0, 0, 0, 2, 8, state]);
                     body.send_data(frame, false).unwrap();
                     let mut trailers = HeaderMap::new();

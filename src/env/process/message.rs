@@ -27,7 +27,8 @@ impl Location {
         spec: &ContainerSpec,
     ) -> Option<Self> {
         let path = to_relative_path(spec.message_path.as_deref()?);
-        let path_below_mount = |mount: &Mount| path.strip_prefix(to_relative_path(&mount.target)).ok();
+        let path_below_mount =
+            |mount: &Mount| path.strip_prefix(to_relative_path(&mount.target)).ok();
         let mounts = spec.mounts.iter();
         let mounts = mounts.filter_map(|mount| Some((path_below_mount(mount)?, mount)));
         let innermost = mounts.min_by_key(|(rest, _)| rest.components().count());

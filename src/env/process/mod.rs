@@ -414,7 +414,8 @@ impl ContainerRuntime for ProcessRuntime {
                 let Some(saved) = load::<SavedContainer>(&directory.state()) else {
                     continue;
                 };
-                let Some(process_usage) = process_without_saved_exit(&directory).and_then(Process::usage)
+                let Some(process_usage) =
+                    process_without_saved_exit(&directory).and_then(Process::usage)
                 else {
                     continue;
                 };

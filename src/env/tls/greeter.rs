@@ -78,7 +78,9 @@ impl Greeter {
             let greeted: HandshakeResult = match greeted.await {
                 Some(Ok(greeted)) => greeted,
                 Some(Err(_)) => Err(io::ErrorKind::TimedOut.into()),
-                None => Err(io::Error::other("the handshake was aborted to make room for another client")),
+                None => Err(io::Error::other(
+                    "the handshake was aborted to make room for another client",
+                )),
             };
             (address, greeted)
         }));

@@ -269,7 +269,8 @@ fn a_workers_certificate_is_not_valid_for_the_api() {
             [5; 32],
         )
         .unwrap();
-    let certificate = Authorities::new(&secret(&["one"]), Realm::Api).verify_client(&chain[0], now());
+    let certificate =
+        Authorities::new(&secret(&["one"]), Realm::Api).verify_client(&chain[0], now());
     assert!(certificate.problem.unwrap().contains("another cluster"));
 }
 

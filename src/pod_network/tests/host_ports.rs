@@ -273,7 +273,10 @@ fn a_pod_cannot_reach_the_clouds_metadata_service_except_for_dns() {
     assert_eq!(dns_answer, "names saw 198.51.100.1");
     node.sh("nft flush chain ip kagero-a forward");
     let unfiltered_answer = pod.ask("169.254.169.254:80").unwrap();
-    assert_eq!(unfiltered_answer, identity, "no rule should block the pod now");
+    assert_eq!(
+        unfiltered_answer, identity,
+        "no rule should block the pod now"
+    );
 }
 
 #[test]

@@ -431,6 +431,10 @@ fn the_overlay_accepts_packets_only_between_the_known_addresses_of_nodes() {
             .unwrap();
         client.udp("10.42.2.2:99").send(b"true").unwrap();
         let (_, first_sender) = listener.recv_from(&mut [0; 4]).unwrap();
-        assert_eq!(first_sender.ip(), ip("10.42.1.2"), "from {sender} to {destination}");
+        assert_eq!(
+            first_sender.ip(),
+            ip("10.42.1.2"),
+            "from {sender} to {destination}"
+        );
     }
 }

@@ -61,10 +61,16 @@ impl Node {
             format!("198.51.100.{number}"),
             format!("2001:db8::{number}"),
         ];
-        let peers = ranges.all().zip(default_address).map(|(range, default_address)| {
-            let address: IpAddr = address.parse().or_else(|_| default_address.parse()).unwrap();
-            (range, (address, way))
-        });
+        let peers = ranges
+            .all()
+            .zip(default_address)
+            .map(|(range, default_address)| {
+                let address: IpAddr = address
+                    .parse()
+                    .or_else(|_| default_address.parse())
+                    .unwrap();
+                (range, (address, way))
+            });
         let (routes, peers) = (&mut self.routes, peers.collect());
         self.machine.run(|| routes.set_peers(&peers)).unwrap();
     }

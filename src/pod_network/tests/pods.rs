@@ -69,15 +69,24 @@ fn only_allowed_pods_reach_the_clouds_metadata_service() {
     network.set_metadata_access("two", true).unwrap();
     assert!(one.times_out(METADATA_SERVICE));
     assert_eq!(two.ask(METADATA_SERVICE).unwrap(), "cloud saw 198.51.100.1");
-    assert_eq!(node.ask(METADATA_SERVICE).unwrap(), "cloud saw 198.51.100.1");
+    assert_eq!(
+        node.ask(METADATA_SERVICE).unwrap(),
+        "cloud saw 198.51.100.1"
+    );
     drop(network);
     let network = node.open("10.42.1.0/24", "a");
-    assert!(two.ask(METADATA_SERVICE).is_ok(), "access survives a restart");
+    assert!(
+        two.ask(METADATA_SERVICE).is_ok(),
+        "access survives a restart"
+    );
     network.detach("two").unwrap();
     let three = Machine::new();
     let reused_address = network.attach(&three.path(), "three", Some([10, 42, 1, 3].into()));
     assert_eq!(reused_address.unwrap(), IpAddr::from([10, 42, 1, 3]));
-    assert!(three.times_out(METADATA_SERVICE), "a new pod does not inherit access");
+    assert!(
+        three.times_out(METADATA_SERVICE),
+        "a new pod does not inherit access"
+    );
 }
 
 #[test]

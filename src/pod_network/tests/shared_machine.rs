@@ -224,7 +224,9 @@ fn addresses_of_another_nodes_pods_are_not_allocated() {
     let (machine, _outside) = Machine::node_and_outside();
     let former_node = machine.open("10.42.1.0/24", "gone");
     let survivor = Machine::new();
-    former_node.attach(&survivor.path(), "survivor", None).unwrap();
+    former_node
+        .attach(&survivor.path(), "survivor", None)
+        .unwrap();
     drop(former_node);
     let network = machine.open("10.42.1.0/24", "a");
     let address = network.attach(&Machine::new().path(), "pod", None).unwrap();

@@ -351,8 +351,9 @@ fn no_step_loses_the_quorum_even_after_unnoticed_deaths() {
                 current.contains(&peer.0)
                     && (peer.0 == 1 || scenario.status.progress[peer].silent.is_zero())
             };
-            let has_quorum =
-                |voter_set: &BTreeSet<PeerId>| voter_set.iter().filter(is_heard_voter).count() >= majority(voter_set.len());
+            let has_quorum = |voter_set: &BTreeSet<PeerId>| {
+                voter_set.iter().filter(is_heard_voter).count() >= majority(voter_set.len())
+            };
             if has_quorum(&scenario.status.configuration.voters) {
                 steps += 1;
                 assert!(has_quorum(&next), "{next:?} has no quorum in {scenario:?}");

@@ -160,7 +160,10 @@ fn neither_the_name_nor_the_machine_nor_the_address_alone_proves_anything() {
         let mut case = Case::new(&[], &[(1, 4, 8)]).with_dead(&["n3"]);
         case.add_report(22, other_process.clone(), None);
         let refused = case.error_text();
-        assert!(refused.contains("n2 (voter)"), "{other_process:?}: {refused}");
+        assert!(
+            refused.contains("n2 (voter)"),
+            "{other_process:?}: {refused}"
+        );
     }
 }
 

@@ -178,7 +178,11 @@ impl Cluster {
             events.push(Event::Restored(snapshot.index));
         }
         for entry in &ready.committed {
-            assert_eq!(entry.index, node.machine.applied + 1, "entries should be applied in order");
+            assert_eq!(
+                entry.index,
+                node.machine.applied + 1,
+                "entries should be applied in order"
+            );
             node.machine.apply(entry);
         }
         if !ready.committed.is_empty() {

@@ -56,7 +56,10 @@ impl World {
         while !is_done(self) {
             self.step();
             let waited = self.cluster.now.saturating_sub(since);
-            assert!(waited < Duration::from_secs(60), "timed out waiting for {goal}");
+            assert!(
+                waited < Duration::from_secs(60),
+                "timed out waiting for {goal}"
+            );
         }
         self.cluster.now.saturating_sub(since)
     }
@@ -163,7 +166,10 @@ fn a_cluster_grows_from_one_to_three_voters_and_replaces_every_dead_voter() {
         world.propose();
         let leader = world.cluster.leader().expect("there is a leader");
         let configuration = world.cluster.nodes[&leader].raft.log.configuration();
-        let victim = *configuration.voters.first().expect("the cluster has three voters");
+        let victim = *configuration
+            .voters
+            .first()
+            .expect("the cluster has three voters");
         world.kill(victim);
         world.join(next);
         let limit = if next % 2 == 0 {

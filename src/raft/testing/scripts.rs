@@ -268,7 +268,8 @@ fn change(args: &mut ArgumentConsumer<'_>) -> Outcome<Change> {
     if let Some(removed) = keyed_argument(args, "remove")? {
         return Ok(Change::RemoveLearners([PeerId(removed)].into()));
     }
-    let voters: String = keyed_argument(args, "voters")?.ok_or("`change` needs add=, remove= or voters=")?;
+    let voters: String =
+        keyed_argument(args, "voters")?.ok_or("`change` needs add=, remove= or voters=")?;
     let voters = voters.split(' ').filter(|voter| !voter.is_empty());
     let voters: Result<_, _> = voters.map(|voter| voter.parse().map(PeerId)).collect();
     Ok(Change::SetVoters(voters?))

@@ -160,8 +160,12 @@ pub fn merge(groups: &mut Vec<Value>, extension_groups: Vec<Value>) {
             .cloned()
             .unwrap_or_default();
         if let Some(versions) = existing["versions"].as_array_mut() {
-            versions.retain(|old| !added.iter().any(|new| new["version"] == old["version"]));
-            versions.extend(added);
+            versions.retain(|old| {
+                !added_versions
+                    .iter()
+                    .any(|new| new["version"] == old["version"])
+            });
+            versions.extend(added_versions);
         }
     }
 }

@@ -125,7 +125,7 @@ pub fn index(served: &[Served<'_>]) -> Value {
         let format_hash = fnv::hash(fnv::OFFSET, &[FORMAT_VERSION]);
         let hash = kinds.fold(
             fnv::hash(format_hash, schema::text().as_bytes()),
-            |hash, kind| fnv::hash(hash, format_hash!("{kind:?}").as_bytes()),
+            |hash, kind| fnv::hash(hash, format!("{kind:?}").as_bytes()),
         );
         let url = format!("/openapi/v3/{path}?hash={hash:016X}");
         (path, json!({ "serverRelativeURL": url }))

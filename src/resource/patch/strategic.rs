@@ -140,7 +140,8 @@ fn merge_list(
     let Some(key) = merge_key else {
         return Ok(merge_scalars(current, patch));
     };
-    let (mut elements_to_merge, mut deleted, mut should_replace) = (Vec::new(), BTreeSet::new(), false);
+    let (mut elements_to_merge, mut deleted, mut should_replace) =
+        (Vec::new(), BTreeSet::new(), false);
     for element in patch {
         let Value::Object(object) = element else {
             let reason = format!(
@@ -385,14 +386,17 @@ impl ElementOrder<'_> {
     /// the first element with that key.
     fn sort(&self, list: Vec<Value>) -> Vec<Value> {
         let mut sorted = Vec::with_capacity(list.len());
-        let (mut ordered, mut server_only): (Vec<_>, Vec<_>) =
-            list.into_iter().partition(|item| self.client_position(item).is_some());
+        let (mut ordered, mut server_only): (Vec<_>, Vec<_>) = list
+            .into_iter()
+            .partition(|item| self.client_position(item).is_some());
         ordered.sort_by_cached_key(|item| self.client_position(item));
         server_only.sort_by_cached_key(|item| self.server_position(item));
         let mut server_only = server_only.into_iter().peekable();
         for item in ordered {
             let position = self.server_position(&item);
-            while let Some(other) = server_only.next_if(|other| self.server_position(other) < position) {
+            while let Some(other) =
+                server_only.next_if(|other| self.server_position(other) < position)
+            {
                 sorted.push(other);
             }
             sorted.push(item);

@@ -51,7 +51,9 @@ fn read_object(
 
 fn issues_tokens(ctx: &Context<'_>) -> bool {
     let service_cidr = read_object(ctx, "networking.k8s.io", "servicecidrs", None, "kubernetes");
-    service_cidr.is_some_and(|service_cidr| service_cidr["metadata"]["annotations"][TOKENS_ANNOTATION] == "true")
+    service_cidr.is_some_and(|service_cidr| {
+        service_cidr["metadata"]["annotations"][TOKENS_ANNOTATION] == "true"
+    })
 }
 
 /// Adds the token volume, and mounts it in each container that has no other mount at [`MOUNT_PATH`].

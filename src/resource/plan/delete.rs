@@ -276,7 +276,8 @@ fn effective_policy<'a>(
     let metadata = &object["metadata"];
     let has_finalizers_or_is_deleting =
         is_non_empty_list(&metadata["finalizers"]) || !metadata["deletionTimestamp"].is_null();
-    let default = (ctx.kind.rules.orphans_by_default && !has_finalizers_or_is_deleting).then_some("Orphan");
+    let default =
+        (ctx.kind.rules.orphans_by_default && !has_finalizers_or_is_deleting).then_some("Orphan");
     let requested = deletion.propagation_policy.as_deref();
     requested.filter(|policy| !policy.is_empty()).or(default)
 }

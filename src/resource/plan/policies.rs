@@ -14,7 +14,7 @@ use crate::resource::selector::Labels;
 use crate::resource::webhook::GROUP;
 use crate::resource::webhook::matching::Matching;
 use crate::resource::webhook::policy::{
-    self, Binding, MutationResult, Evaluation, Policy, Violation, Write, bindings, policies,
+    self, Binding, Evaluation, MutationResult, Policy, Violation, Write, bindings, policies,
 };
 
 /// The maximum number of parameter objects of one binding.
@@ -161,7 +161,9 @@ pub(super) fn mutate(
                 let changes = policy.compute_mutation(index, write, params);
                 let patched = match changes.map_err(|violation| to_status(&violation))? {
                     None => continue,
-                    Some(MutationResult::Merge(config)) => merge(&current, &config, Form::of(ctx.kind)),
+                    Some(MutationResult::Merge(config)) => {
+                        merge(&current, &config, Form::of(ctx.kind))
+                    }
                     Some(MutationResult::Patch(patch)) => {
                         let patched = patch::apply(None, &current, PatchType::Json, &patch);
                         patched.map_err(|why| to_status(&Violation::invalid(why.to_string())))?

@@ -37,7 +37,9 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
     match ctx.kind.kind {
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
-        "FlowSchema" | "PriorityLevelConfiguration" => Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX)),
+        "FlowSchema" | "PriorityLevelConfiguration" => {
+            Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
+        }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }

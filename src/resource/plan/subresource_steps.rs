@@ -46,7 +46,8 @@ pub(super) fn put_spec(
     stamp: &Stamp<'_>,
 ) -> Result<Plan, Status> {
     let (decoded, is_conditional) = sent;
-    let unsupported_warnings = unsupported_fields::check(ctx.kind, &object, Some(&stored.object), causes);
+    let unsupported_warnings =
+        unsupported_fields::check(ctx.kind, &object, Some(&stored.object), causes);
     if !causes.is_empty() {
         return Err(Status::invalid(ctx.kind, ctx.name()?, causes));
     }

@@ -68,7 +68,9 @@ impl Cluster {
         let plan = self.plan(request)?;
         match self.commit(&plan) {
             Outcome::Committed { revision } => Ok(plan.reply.finish(revision)),
-            Outcome::Conflict { key, .. } => panic!("unexpected conflict on {key}: the test is the only writer"),
+            Outcome::Conflict { key, .. } => {
+                panic!("unexpected conflict on {key}: the test is the only writer")
+            }
         }
     }
 

@@ -79,8 +79,16 @@ static OTHER_TYPES: &[Fields] = &[
     ("AppArmorProfile", "", &[PROFILE_FILE, PROFILE_TYPE]),
     ("Binding", "apiVersion kind metadata target", &[]),
     ("BoundObjectReference", "apiVersion kind name uid", &[]),
-    ("CSIDriver", "apiVersion kind metadata", &[SPEC_FOR_STORAGE_DRIVERS]),
-    ("CSINode", "apiVersion kind metadata", &[SPEC_FOR_STORAGE_DRIVERS]),
+    (
+        "CSIDriver",
+        "apiVersion kind metadata",
+        &[SPEC_FOR_STORAGE_DRIVERS],
+    ),
+    (
+        "CSINode",
+        "apiVersion kind metadata",
+        &[SPEC_FOR_STORAGE_DRIVERS],
+    ),
     (
         "CSIPersistentVolumeSource",
         "nodeStageSecretRef readOnly volumeAttributes",
@@ -430,7 +438,9 @@ static OTHER_TYPES: &[Fields] = &[
             ("claims", Warned(NonEmpty)),
             (
                 "requests.ephemeral-storage",
-                Info("on a full disk, pods within their request are evicted last; scheduling ignores it"),
+                Info(
+                    "on a full disk, pods within their request are evicted last; scheduling ignores it",
+                ),
             ),
         ],
     ),

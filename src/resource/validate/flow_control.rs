@@ -76,7 +76,13 @@ pub(crate) fn priority_level(object: &Value, causes: &mut Causes) {
             ("lendablePercent", 100),
             ("borrowingLimitPercent", NUMBER_MAX),
         ] {
-            check_range(&spec[member], &format!("spec.{member}"), field, 0..=max, causes);
+            check_range(
+                &spec[member],
+                &format!("spec.{member}"),
+                field,
+                0..=max,
+                causes,
+            );
         }
     }
     let (response, path) = (

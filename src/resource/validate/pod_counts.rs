@@ -72,8 +72,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             for (path, port) in each(container, &path, "ports") {
                 ports += usize::from(port["hostPort"].as_i64().is_some_and(|port| port != 0));
                 if ports == HOST_PORTS_MAX + 1 {
-                    let detail =
-                        format!("a pod may use at most {HOST_PORTS_MAX} host ports");
+                    let detail = format!("a pod may use at most {HOST_PORTS_MAX} host ports");
                     causes.invalid(format!("{path}.hostPort"), &port["hostPort"], &detail);
                 }
             }

@@ -87,8 +87,12 @@ fn allow_scheduling_changes(allowed: &mut Value, spec: &Value, old: &Value) {
     if old_selector.all(|(key, value)| spec["nodeSelector"][key] == *value) {
         copy_field(allowed, "nodeSelector");
     }
-    let required_affinity_path = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
-    if old.pointer(required_affinity_path).is_none_or(Value::is_null) {
+    let required_affinity_path =
+        "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution";
+    if old
+        .pointer(required_affinity_path)
+        .is_none_or(Value::is_null)
+    {
         let pod_affinities = |spec: &Value| {
             ["podAffinity", "podAntiAffinity"].map(|kind| spec["affinity"][kind].clone())
         };

@@ -75,7 +75,9 @@ pub(crate) fn service_update(new: &Value, current: &Value, causes: &mut Causes) 
         check_unchanged(spec, before, "ipFamilies", causes);
     }
     let holds_for_both = |predicate: fn(&Value) -> bool| predicate(spec) && predicate(before);
-    if holds_for_both(has_health_check) && spec["healthCheckNodePort"] != before["healthCheckNodePort"] {
+    if holds_for_both(has_health_check)
+        && spec["healthCheckNodePort"] != before["healthCheckNodePort"]
+    {
         causes.forbidden("spec.healthCheckNodePort", "field is immutable");
     }
     if holds_for_both(|spec| spec["type"] == "LoadBalancer")

@@ -329,7 +329,8 @@ impl Validation {
             }
         }
         let custom_message = self.message_program.as_ref();
-        let custom_message = custom_message.and_then(|program| program.run(variables.clone(), steps).ok());
+        let custom_message =
+            custom_message.and_then(|program| program.run(variables.clone(), steps).ok());
         let custom_message = match custom_message {
             Some(Val::Text(text)) if !text.trim().is_empty() => Some(text.trim().to_owned()),
             _ => None,
@@ -404,7 +405,8 @@ mod tests {
         let slow_expression = (0..7).fold("true".to_owned(), |rule, n| {
             format!("{ten}.all(a{n}, {rule})")
         });
-        let policy = Policy::read(&json!({"spec": {"validations": [{"expression": slow_expression}]}}));
+        let policy =
+            Policy::read(&json!({"spec": {"validations": [{"expression": slow_expression}]}}));
         let steps = Steps::for_objects(1);
         let evaluate = || evaluate(&policy, &Value::Null, &steps, &Value::Null);
         let steps_left = || steps.spend(usize::MAX, |steps_left| *steps_left);

@@ -147,7 +147,11 @@ fn pod_preempts_a_less_important_one_with_anti_affinity() {
         pod_on("n1", "loner", 1, 1),
         json!({"spec": {"affinity": apart}}),
     );
-    let objects = [node("n1", "4", "8Gi"), avoiding_pod, pod_on("n1", "other", 1, 1)];
+    let objects = [
+        node("n1", "4", "8Gi"),
+        avoiding_pod,
+        pod_on("n1", "other", 1, 1),
+    ];
     assert_eq!(
         preemptions_of(&run(&cache(&objects), &[object("p", 9, 1)])),
         ["p<n1:loner"]

@@ -211,7 +211,9 @@ impl World {
         let is_first = is_selected(pod)
             && !placed.any(|other| {
                 is_selected(&self.groups[other.group])
-                    && affinity_rules.iter().any(|rule| has_domain(rule, other.node))
+                    && affinity_rules
+                        .iter()
+                        .any(|rule| has_domain(rule, other.node))
             });
         affinity_rules.iter().all(|rule| {
             has_domain(rule, node)

@@ -148,7 +148,8 @@ impl OwnerBackoff {
 /// Returns the pod that this write deletes because its ReplicaSet scales down.
 fn scaled_down_pod(write: &Write) -> Option<ObjectKey> {
     let request = &write.request;
-    let is_pod_deletion = matches!(request.verb, Verb::Delete(_)) && request.resource.plural == "pods";
+    let is_pod_deletion =
+        matches!(request.verb, Verb::Delete(_)) && request.resource.plural == "pods";
     let is_scale_down = is_pod_deletion && request.user == replica_set::WRITER.user;
     let (namespace, name) = (request.namespace.as_ref()?, request.name.as_ref()?);
     is_scale_down.then(|| ObjectKey::new(namespace, name))
@@ -184,7 +185,12 @@ mod tests {
 
     /// Creates `created` pods and loses `lost` of them, again and again, as fast as the backoff allows. Returns how
     /// many times pods were created before the time `end`.
-    fn count_rounds(backoff: &mut OwnerBackoff, created: usize, lost: usize, end: Duration) -> usize {
+    fn count_rounds(
+        backoff: &mut OwnerBackoff,
+        created: usize,
+        lost: usize,
+        end: Duration,
+    ) -> usize {
         let (mut now, mut rounds) = (backoff.created_at.max(backoff.blocked_until), 0);
         while now < end {
             if let Some(wait) = backoff.try_create_pods(created, now) {

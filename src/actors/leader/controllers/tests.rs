@@ -165,7 +165,9 @@ async fn rc_quota_failure() {
     let controllers: Vec<Box<dyn Controller>> = vec![Box::new(ReplicationControllers)];
     leader.lead(&host(&leader, controllers)).await;
     let has_failure = |rc: &Value| rc["status"]["conditions"][0]["type"] == "ReplicaFailure";
-    let failing = leader.wait_for("replicationcontrollers/", 1, has_failure).await;
+    let failing = leader
+        .wait_for("replicationcontrollers/", 1, has_failure)
+        .await;
     let condition = &failing[0]["status"]["conditions"][0];
     let message = condition["message"].as_str().unwrap();
     assert!(
@@ -188,7 +190,9 @@ async fn rc_quota_failure() {
             json!({"spec": {"replicas": 3}}),
         )
         .await;
-    leader.wait_for("replicationcontrollers/", 1, has_failure).await;
+    leader
+        .wait_for("replicationcontrollers/", 1, has_failure)
+        .await;
     leader
         .patch(
             "resourcequotas/default/q",
@@ -293,7 +297,10 @@ async fn pods_that_are_deleted_at_once_are_recreated_with_backoff() {
     tokio::time::sleep(Duration::from_secs(3)).await;
     let created = leader.creates("pods").await;
     // Eight waits that start at 10 ms and double each time add up to 2.5 s.
-    assert!((300..=1_100).contains(&created), "{created} pods were created");
+    assert!(
+        (300..=1_100).contains(&created),
+        "{created} pods were created"
+    );
 }
 
 #[actix::test]
@@ -341,9 +348,13 @@ async fn many_dependents_are_deleted_with_their_owner() {
     };
     let is_last = |map: &Value| map["metadata"]["name"] == "zz";
     leader.wait_for("configmaps/", 0, is_last).await;
-    leader.wait_for("configmaps/", count + 1, is_owner_or_dependent).await;
+    leader
+        .wait_for("configmaps/", count + 1, is_owner_or_dependent)
+        .await;
     leader.delete("configmaps", "default", "owner").await;
-    leader.wait_for("configmaps/", 0, is_owner_or_dependent).await;
+    leader
+        .wait_for("configmaps/", 0, is_owner_or_dependent)
+        .await;
 }
 
 /// A controller that records on which threads it is asked for keys.

@@ -105,7 +105,10 @@ impl ControllerHost {
         admission: Admission,
         cluster_view: watch::Receiver<Option<ClusterView>>,
     ) -> Self {
-        let admission = Some(AdmissionClient { admission, cluster_view });
+        let admission = Some(AdmissionClient {
+            admission,
+            cluster_view,
+        });
         Self { admission, ..self }
     }
 

@@ -32,10 +32,16 @@ impl Dispatcher {
             return;
         };
         let nodes = leading.cache.list::<Node>();
-        let (ready_nodes, not_ready): (Vec<_>, Vec<_>) = nodes.partition(|(_, node)| is_ready(node));
-        let ready_names = ready_nodes.iter().map(|(key, _)| key.name.as_str()).collect();
+        let (ready_nodes, not_ready): (Vec<_>, Vec<_>) =
+            nodes.partition(|(_, node)| is_ready(node));
+        let ready_names = ready_nodes
+            .iter()
+            .map(|(key, _)| key.name.as_str())
+            .collect();
         let gauges = &self.metrics.nodes;
-        gauges.with_label_values(&["true"]).set(ready_nodes.len() as i64);
+        gauges
+            .with_label_values(&["true"])
+            .set(ready_nodes.len() as i64);
         gauges
             .with_label_values(&["false"])
             .set(not_ready.len() as i64);
@@ -68,7 +74,13 @@ impl Counting {
 /// The phase under which a pod is counted. A running pod on a node that is not ready counts as unknown.
 fn phase(pod: &PodSummary, ready_nodes: &BTreeSet<&str>) -> &'static str {
     match pod.phase() {
-        "Running" if pod.node_name().is_some_and(|node| !ready_nodes.contains(node)) => "unknown",
+        "Running"
+            if pod
+                .node_name()
+                .is_some_and(|node| !ready_nodes.contains(node)) =>
+        {
+            "unknown"
+        }
         "Running" => "running",
         "Succeeded" => "succeeded",
         "Failed" => "failed",

@@ -121,7 +121,10 @@ mod tests {
             leases.begin_release("n2", ONE_HOUR + DELETION_DELAY + ms(1)),
             Ok(())
         );
-        assert_eq!(leases.grant("n1", "b", 0, ONE_HOUR + DELETION_DELAY), KEEP_ONLY);
+        assert_eq!(
+            leases.grant("n1", "b", 0, ONE_HOUR + DELETION_DELAY),
+            KEEP_ONLY
+        );
         assert_eq!(
             leases.grant("n1", "b", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
             START
@@ -159,7 +162,10 @@ mod tests {
     fn a_new_machine_with_the_same_name_waits_until_the_old_lease_has_expired() {
         let mut leases = Leases::new(ms(0));
         leases.grant("n1", "old", 0, ONE_HOUR).unwrap();
-        assert_eq!(leases.grant("n1", "new", 0, ONE_HOUR + DELETION_DELAY), None);
+        assert_eq!(
+            leases.grant("n1", "new", 0, ONE_HOUR + DELETION_DELAY),
+            None
+        );
         assert_eq!(
             leases.grant("n1", "new", 0, ONE_HOUR + DELETION_DELAY + ms(1)),
             START

@@ -194,7 +194,10 @@ mod tests {
         world.patch("configmaps/default/m", json!({"data": {"k": "2"}}));
         assert_eq!(updates(&readers, &world), [true]);
         readers.remove_pod("n1", &reads);
-        assert!(updates(&readers, &world).is_empty(), "the second pod should keep the ConfigMap on the node");
+        assert!(
+            updates(&readers, &world).is_empty(),
+            "the second pod should keep the ConfigMap on the node"
+        );
         readers.remove_pod("n1", &reads);
         assert_eq!(updates(&readers, &world), [false]);
         assert!(readers.0.is_empty(), "removed pods should leave no entries");

@@ -145,7 +145,11 @@ async fn readers_share_decoded_objects_and_old_caches_do_not_change() {
     };
     assert_eq!(config_map_names(&cache), ["a", "b", "c"]);
     assert!(Arc::ptr_eq(object, cache.get(&key).unwrap()));
-    assert_eq!(config_map_names(&began[0]), ["a", "b"], "an old cache should not change");
+    assert_eq!(
+        config_map_names(&began[0]),
+        ["a", "b"],
+        "an old cache should not change"
+    );
     let Some(ReaderMessage::Changed(cache, 0)) = received.recv().await else {
         panic!("an unreadable object should not be reported as a change");
     };

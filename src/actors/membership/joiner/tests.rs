@@ -514,7 +514,10 @@ async fn a_member_exits_if_its_new_cluster_can_never_elect_a_leader() {
     let own = (1, 1, Some(OURS), false);
     let (alive, replaced) = ((2, 2, Some(OURS), false), (2, 22, None, false));
     let elsewhere = (3, 3, Some(OTHERS), true);
-    assert!(!exits(&[own, alive, elsewhere]), "two voters can elect a leader");
+    assert!(
+        !exits(&[own, alive, elsewhere]),
+        "two voters can elect a leader"
+    );
     assert!(!exits(&[own, replaced]), "the silent seed may still vote");
     assert!(exits(&[own, replaced, elsewhere]));
 }
@@ -560,7 +563,10 @@ async fn a_node_delays_its_bootstrap_so_that_a_leader_can_connect() {
     assert!(delay.must_wait(true));
     tokio::time::advance(Duration::from_secs(2)).await;
     assert!(delay.must_wait(true));
-    assert!(!delay.must_wait(false), "a node that is not ready should not wait");
+    assert!(
+        !delay.must_wait(false),
+        "a node that is not ready should not wait"
+    );
     assert!(delay.must_wait(true), "the delay should start again");
     tokio::time::advance(Duration::from_secs(3)).await;
     assert!(!delay.must_wait(true));

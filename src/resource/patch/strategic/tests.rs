@@ -74,7 +74,12 @@ fn cordon_sets_unschedulable_and_uncordon_removes_it() {
     )
     .unwrap();
     assert_eq!(cordoned, json!({"spec": {"unschedulable": true}}));
-    let uncordoned = patched("v1", "Node", &cordoned, &json!({"spec": {"unschedulable": null}}));
+    let uncordoned = patched(
+        "v1",
+        "Node",
+        &cordoned,
+        &json!({"spec": {"unschedulable": null}}),
+    );
     assert_eq!(uncordoned, Ok(json!({"spec": {}})));
 }
 
@@ -172,7 +177,8 @@ fn retain_keys_removes_the_fields_of_the_old_strategy() {
         patched("apps/v1", "Deployment", &current, &patch),
         Ok(expected)
     );
-    let unlisted_key = json!({"spec": {"strategy": {"$retainKeys": ["type"], "rollingUpdate": {}}}});
+    let unlisted_key =
+        json!({"spec": {"strategy": {"$retainKeys": ["type"], "rollingUpdate": {}}}});
     assert_eq!(
         patched("apps/v1", "Deployment", &current, &unlisted_key)
             .unwrap_err()

@@ -116,7 +116,9 @@ impl<'a> Pool<'a> {
     pub(super) fn claim_address(&mut self, address: IpAddr, ranges: &[Range]) -> Option<String> {
         let key = address_key(address);
         // A Service keeps its address even if the range was removed from the cluster.
-        if !self.already_allocated.contains(&key) && !ranges.iter().any(|range| range.is_usable(address)) {
+        if !self.already_allocated.contains(&key)
+            && !ranges.iter().any(|range| range.is_usable(address))
+        {
             return Some("the provided IP is not in a range of the cluster's Services".to_owned());
         }
         self.claim(key, "provided IP is already allocated")

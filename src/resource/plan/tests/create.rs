@@ -185,7 +185,13 @@ fn unknown_fields_are_dropped_and_cause_warnings_unless_ignored() {
     }
     let mut request = post("configmaps", json!({"metadata": {"name": "d"}}));
     request.options.field_validation = "Maybe".to_owned();
-    assert_eq!(cluster.send(&request).expect_err("the validation mode is unknown").code, 422);
+    assert_eq!(
+        cluster
+            .send(&request)
+            .expect_err("the validation mode is unknown")
+            .code,
+        422
+    );
 }
 
 #[test]
@@ -273,7 +279,9 @@ fn the_namespace_must_exist_until_the_commit() {
     let mut cluster = Cluster::new();
     let mut request = post("configmaps", json!({"metadata": {"name": "a"}}));
     request.namespace = Some("gone".to_owned());
-    let status = cluster.send(&request).expect_err("the namespace does not exist");
+    let status = cluster
+        .send(&request)
+        .expect_err("the namespace does not exist");
     assert_eq!(
         (status.code, status.message.as_str()),
         (404, "namespaces \"gone\" not found")
@@ -296,7 +304,9 @@ fn the_namespace_must_exist_until_the_commit() {
         "the commit should conflict, because the namespace is now terminating"
     );
     assert!(planned.retry_on_conflict);
-    let status = cluster.send(&request).expect_err("the namespace is terminating");
+    let status = cluster
+        .send(&request)
+        .expect_err("the namespace is terminating");
     assert_eq!(status.code, 403);
     assert_eq!(
         status.to_json()["details"]["causes"][0]["reason"],
@@ -366,12 +376,18 @@ fn paths_and_verbs_that_are_not_served_are_refused() {
     let mut unknown = post("pods", object.clone());
     unknown.resource.plural = "podlings".to_owned();
     assert_eq!(
-        cluster.send(&unknown).expect_err("the resource does not exist").code,
+        cluster
+            .send(&unknown)
+            .expect_err("the resource does not exist")
+            .code,
         404
     );
     let sub = request("pods", Some("p/colour"), Verb::Create(object.clone()));
     assert_eq!(
-        cluster.send(&sub).expect_err("the subresource does not exist").code,
+        cluster
+            .send(&sub)
+            .expect_err("the subresource does not exist")
+            .code,
         404
     );
     let log = put("pods", "p/log", object.clone());

@@ -59,12 +59,24 @@ fn a_patch_with_an_outdated_revision_is_refused() {
     );
     assert!(!cluster.plan(&conditional).unwrap().retry_on_conflict);
     cluster.send(&conditional).unwrap();
-    assert_eq!(cluster.send(&conditional).expect_err("the revision is outdated").code, 409);
+    assert_eq!(
+        cluster
+            .send(&conditional)
+            .expect_err("the revision is outdated")
+            .code,
+        409
+    );
     let unconditional = merge("configmaps", "c", json!({"data": {"a": "2"}}));
     assert!(cluster.plan(&unconditional).unwrap().retry_on_conflict);
     let tested = json!([{"op": "test", "path": "/metadata/resourceVersion", "value": "1"}]);
     let tested = patch("configmaps", "c", PatchType::Json, tested);
-    assert_eq!(cluster.send(&tested).expect_err("the patch's `test` operation fails").code, 422);
+    assert_eq!(
+        cluster
+            .send(&tested)
+            .expect_err("the patch's `test` operation fails")
+            .code,
+        422
+    );
 }
 
 #[test]

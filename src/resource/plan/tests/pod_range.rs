@@ -38,7 +38,11 @@ fn each_node_has_a_range_of_its_own() {
     assert_eq!(register(&mut cluster, "b", cidr), "10.42.1.0/24");
     let again = merge("nodes", "a", node("a", "10.50.0.0/16"));
     cluster.send(&as_registrar(again)).unwrap();
-    assert_eq!(range(&cluster, "a"), "10.42.0.0/24", "node a should keep its range");
+    assert_eq!(
+        range(&cluster, "a"),
+        "10.42.0.0/24",
+        "node a should keep its range"
+    );
 }
 
 #[test]

@@ -39,7 +39,11 @@ fn a_service_gets_an_address_and_releases_it_on_deletion() {
         "{why}"
     );
     let deletion = cluster.send(&delete("ipaddresses", &address, json!({})));
-    assert_eq!(deletion.unwrap_err().code, 403, "an IPAddress in use should not be deletable");
+    assert_eq!(
+        deletion.unwrap_err().code,
+        403,
+        "an IPAddress in use should not be deletable"
+    );
     cluster.send(&delete("services", "a", json!({}))).unwrap();
     assert!(cluster.get("ipaddresses", &address).is_none());
     let created = cluster.create("services", conflicting);
@@ -57,7 +61,10 @@ fn node_ports_are_allocated_requested_and_released() {
     let ports = &created["spec"]["ports"];
     let port = ports[0]["nodePort"].as_i64().unwrap();
     assert!((30_000..32_768).contains(&port));
-    assert_eq!(ports[1]["nodePort"], port, "TCP and UDP should share a node port");
+    assert_eq!(
+        ports[1]["nodePort"], port,
+        "TCP and UDP should share a node port"
+    );
     assert_ne!(ports[2]["nodePort"], port);
     let conflicting = service(
         "b",

@@ -86,9 +86,21 @@ fn a_status_with_another_uid_or_a_wrong_type_is_refused() {
         "p/status",
         json!({"metadata": {"uid": "old"}, "status": {"phase": "Running"}}),
     );
-    assert_eq!(cluster.send(&patch).expect_err("the UID does not match").code, 409);
+    assert_eq!(
+        cluster
+            .send(&patch)
+            .expect_err("the UID does not match")
+            .code,
+        409
+    );
     let wrong = merge("pods", "p/status", json!({"status": {"phase": 1}}));
-    assert_eq!(cluster.send(&wrong).expect_err("the phase must be a string").code, 422);
+    assert_eq!(
+        cluster
+            .send(&wrong)
+            .expect_err("the phase must be a string")
+            .code,
+        422
+    );
 }
 
 #[test]
@@ -119,7 +131,13 @@ fn scale_reads_and_writes_replicas() {
         answer["metadata"]["resourceVersion"],
         stored["metadata"]["resourceVersion"]
     );
-    assert_eq!(cluster.send(&request).expect_err("the revision is outdated").code, 409);
+    assert_eq!(
+        cluster
+            .send(&request)
+            .expect_err("the revision is outdated")
+            .code,
+        409
+    );
 
     let patch = merge("deployments", "web/scale", json!({"spec": {"replicas": 0}}));
     assert_eq!(body(&cluster.send(&patch).unwrap())["spec"]["replicas"], 0);
@@ -134,7 +152,13 @@ fn scale_reads_and_writes_replicas() {
         "Scale.autoscaling \"web\" is invalid: spec.replicas: Invalid value: -1: must be greater than or equal to 0"
     );
     let absent = merge("deployments", "api/scale", json!({"spec": {"replicas": 1}}));
-    assert_eq!(cluster.send(&absent).expect_err("the object does not exist").code, 404);
+    assert_eq!(
+        cluster
+            .send(&absent)
+            .expect_err("the object does not exist")
+            .code,
+        404
+    );
 }
 
 fn binding(target: Value) -> Request {
@@ -245,7 +269,13 @@ fn an_eviction_deletes_the_pod_with_a_grace_period() {
     assert_eq!(marked["metadata"]["deletionGracePeriodSeconds"], 7);
     let other = json!({"metadata": {"name": "q"}});
     let other = request("pods", Some("p/eviction"), Verb::Create(other));
-    assert_eq!(cluster.send(&other).expect_err("the body names another pod").code, 400);
+    assert_eq!(
+        cluster
+            .send(&other)
+            .expect_err("the body names another pod")
+            .code,
+        400
+    );
 }
 
 #[test]

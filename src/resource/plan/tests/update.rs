@@ -75,7 +75,9 @@ fn an_outdated_revision_or_another_uid_is_a_conflict() {
         "a write that names a revision should not be retried"
     );
     cluster.send(&request).unwrap();
-    let status = cluster.send(&request).expect_err("the revision is outdated");
+    let status = cluster
+        .send(&request)
+        .expect_err("the revision is outdated");
     assert_eq!(status.code, 409);
     assert_eq!(
         status.message,

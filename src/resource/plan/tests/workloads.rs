@@ -162,6 +162,10 @@ fn deleting_a_job_orphans_its_pods_by_default() {
         cluster.send(&delete(plural, "x", json!({}))).unwrap();
         let remaining = cluster.get(plural, "x");
         let finalizers = remaining.map(|remaining| remaining["metadata"]["finalizers"].clone());
-        assert_eq!(finalizers, should_orphan.then(|| json!(["orphan"])), "{plural}");
+        assert_eq!(
+            finalizers,
+            should_orphan.then(|| json!(["orphan"])),
+            "{plural}"
+        );
     }
 }
