@@ -252,7 +252,7 @@ impl SchemaParser {
                     )));
                 }
                 "additionalProperties" => {
-                    schema.additional = self.parse_additional(value, &at(), pos)
+                    schema.additional = self.parse_additional(value, &at(), pos);
                 }
                 "default" => schema.default = Some(Box::new(without_zero_fraction(value))),
                 "x-kubernetes-validations" => schema.expressions = self.parse_cel(value, &at()),
