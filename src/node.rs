@@ -34,7 +34,7 @@ use crate::actors::raft::peer::RaftPeer;
 use crate::actors::recovery::{Dependencies, RecoveryCoordinator};
 use crate::actors::registry::desk::ImageDesk;
 use crate::actors::server::{self, PeerRouter};
-use crate::actors::worker::agent::{LeaseStore, NodeAgent, TokenMaker};
+use crate::actors::worker::agent::{LeaseStore, NodeAgent, TokenIssuer};
 use crate::actors::worker::session::assigning::IsDrained;
 use crate::actors::worker::session::{Announced, LeaderSession};
 use crate::agent::NodeInfo;
@@ -355,9 +355,9 @@ fn start_agent(
         let node_agent = node_agent.with_policy_wait(env.data_plane.clone());
         let probe_notes = ctx.address().recipient();
         let node_agent = node_agent.with_probes(env.prober.clone(), probe_notes);
-        let node_agent = node_agent.with_tokens(TokenMaker {
+        let node_agent = node_agent.with_tokens(TokenIssuer {
             signer: Signer::new(env.network.clone()),
-            known: cluster_view,
+            cluster_view,
             followed,
             entropy: env.entropy.clone(),
             rpc_client,

@@ -40,12 +40,12 @@ pub(crate) struct TestLeader {
     followers: Vec<Follower>,
     /// Requests submitted so far.
     submitted: Vec<Request>,
-    /// Whether each of the next requests is refused.
-    refused: VecDeque<bool>,
+    /// One entry for each of the next requests: true means that the request is refused.
+    planned_refusals: VecDeque<bool>,
     hold_replies: bool,
     held_replies: Vec<(oneshot::Sender<Replies>, Replies)>,
     withhold_changes: bool,
-    withheld: Vec<Event>,
+    withheld_events: Vec<Event>,
     hold_writes: bool,
     held_writes: Vec<(oneshot::Sender<Replies>, Vec<Request>)>,
 }
@@ -63,11 +63,11 @@ impl TestLeader {
             entropy: StdRng::seed_from_u64(11),
             followers: Vec::new(),
             submitted: Vec::new(),
-            refused: VecDeque::new(),
+            planned_refusals: VecDeque::new(),
             hold_replies: false,
             held_replies: Vec::new(),
             withhold_changes: false,
-            withheld: Vec::new(),
+            withheld_events: Vec::new(),
             hold_writes: false,
             held_writes: Vec::new(),
         }
@@ -81,7 +81,7 @@ impl TestLeader {
     }
 
     fn commit(&mut self, request: &Request) -> Result<Reply, Status> {
-        if self.refused.pop_front() == Some(true) {
+        if self.planned_refusals.pop_front() == Some(true) {
             return Err(Status::unavailable("refused by the test"));
         }
         let mut stamp = Stamp {
@@ -91,32 +91,32 @@ impl TestLeader {
         };
         let view = self.store.view();
         let planned = plan(&view, request, &mut stamp)?;
-        let mut last = view.revision();
+        let mut last_revision = view.revision();
         for transaction in planned.transactions {
             let applied = self.store.apply(&Command {
                 id: ProposalId {
                     origin: 1,
-                    sequence: last + 1,
+                    sequence: last_revision + 1,
                 },
                 time_ms: 0,
                 transaction,
             });
             let Outcome::Committed { revision } = applied.outcome else {
-                panic!("nothing comes between a plan and its commit");
+                panic!("the commit failed, although no other write ran after the plan");
             };
-            last = revision;
-            self.withheld.extend(applied.events);
+            last_revision = revision;
+            self.withheld_events.extend(applied.events);
         }
-        Ok(planned.reply.finish(last))
+        Ok(planned.reply.finish(last_revision))
     }
 
     fn publish(&mut self) {
-        if self.withhold_changes || self.withheld.is_empty() {
+        if self.withhold_changes || self.withheld_events.is_empty() {
             return;
         }
         let message = Applied {
             view: self.store.view(),
-            events: Arc::new(std::mem::take(&mut self.withheld)),
+            events: Arc::new(std::mem::take(&mut self.withheld_events)),
         };
         for follower in &self.followers {
             follower.applied.do_send(message.clone());
@@ -180,7 +180,7 @@ impl Handle {
         receiver.await.unwrap()
     }
 
-    /// Connects an actor to this leader, through an informer of its own, like an actor of a node that leads.
+    /// Connects an actor to this leader through a new informer, as if the actor ran on the leader's node.
     pub(crate) async fn lead<A>(&self, follower: &Addr<A>)
     where
         A: Actor<Context = Context<A>>
@@ -208,7 +208,7 @@ impl Handle {
     /// Ends the leadership, and begins a new one at the present state.
     pub(crate) async fn re_elect(&self) {
         self.run(|leader| {
-            leader.withheld.clear();
+            leader.withheld_events.clear();
             for follower in &leader.followers {
                 follower.lost_leadership.do_send(LostLeadership);
                 let view = leader.store.view();
@@ -349,8 +349,8 @@ impl Handle {
         .await
     }
 
-    pub(crate) async fn refuse(&self, refused: Vec<bool>) {
-        self.run(|leader| leader.refused = refused.into()).await;
+    pub(crate) async fn refuse(&self, planned_refusals: Vec<bool>) {
+        self.run(|leader| leader.planned_refusals = planned_refusals.into()).await;
     }
 
     pub(crate) async fn withhold_changes(&self, withhold: bool) {
@@ -361,7 +361,7 @@ impl Handle {
         .await;
     }
 
-    /// Holds submitted requests uncommitted, or commits all that were held.
+    /// With `hold`, later requests are queued and not committed. Without `hold`, all queued requests are committed.
     pub(crate) async fn hold_writes(&self, hold: bool) {
         self.run(move |leader| {
             leader.hold_writes = hold;
@@ -390,7 +390,7 @@ impl Handle {
         .await;
     }
 
-    /// Waits until exactly `count` objects under a prefix pass the test; panics if this takes too long.
+    /// Waits until exactly `count` objects under a prefix match `predicate`; panics after [`TIMEOUT`].
     pub(crate) async fn wait_for(
         &self,
         prefix: &'static str,
@@ -401,7 +401,7 @@ impl Handle {
             .await
     }
 
-    /// Waits until the number of objects under a prefix that pass the test satisfies a condition.
+    /// Counts the objects under a prefix that match `predicate`, and waits until `is_enough` accepts the count.
     pub(crate) async fn wait_until(
         &self,
         prefix: &'static str,

@@ -1,15 +1,16 @@
-//! Limits on what one pod may take from its node: a small pod definition can expand to gigabytes.
+//! Limits on the resources that one pod may use on its node. A small pod definition can expand to gigabytes.
 //!
 //! The number of containers, volumes and ports is checked when a pod is written (`resource/validate/pod_counts.rs`).
-//! The limits here can only be checked on the node, where the pod is rendered and run.
+//! The limits here can only be checked on the node, where the pod is rendered: its arguments, variables and files are
+//! computed from its definition.
 
 /// The longest argument or environment variable that Linux accepts, in bytes with the final zero: `MAX_ARG_STRLEN`, 32
 /// pages of 4 KiB (execve(2), "Limits on size of arguments and environment").
 pub const STRING_BYTES_MAX: usize = 32 * 4_096;
 
 /// The maximum total size of a program's arguments and environment, in bytes: a quarter of the usual stack limit of 8
-/// MiB (execve(2)). The image's own variables are added to this; if the sum is too large, the kernel refuses to start
-/// the program.
+/// MiB (execve(2)). The image's own variables count too. If the total is too large, the kernel refuses to start the
+/// program.
 pub const PROGRAM_BYTES_MAX: usize = 2 << 20;
 
 /// The bytes that the kernel counts for each string in addition to its content: one pointer.
@@ -29,33 +30,33 @@ pub const FILES_BYTES_MAX: usize = 16 << 20;
 /// The minimum memory that a file uses on the node, in bytes: one page.
 pub const FILE_BYTES_MIN: usize = 4_096;
 
-/// The maximum number of bytes that are rendered for all pods but not yet consumed by the runtime. Above it, further
-/// rendering waits. A hundred replicas of the largest possible pod would take gigabytes; ordinary pods take a few KB
-/// each.
+/// The maximum number of bytes that are rendered for all pods but not yet consumed by the runtime. At this limit,
+/// rendering waits. Without the limit, a hundred replicas of the largest possible pod would take gigabytes.
+/// An ordinary pod takes a few KB.
 pub const RENDERED_BYTES_MAX: usize = 64 << 20;
 
-/// One pod's part of [`RENDERED_BYTES_MAX`]. Above it, this pod's further rendering waits, so that a pod whose
-/// operations hang does not block the others.
+/// The share of [`RENDERED_BYTES_MAX`] that one pod may use. At this limit, only the rendering for this pod waits. So a
+/// pod whose operations hang does not block other pods.
 pub const POD_RENDERED_BYTES_MAX: usize = 8 << 20;
 
-/// The maximum number of bytes rendered between two ticks of the agent: about ten milliseconds of work for the node's
-/// thread, which also runs Raft. The rest follows after the next tick, which the agent requests at once.
+/// The maximum number of bytes rendered between two ticks of the agent. This is about ten milliseconds of work for the
+/// node's thread, which also runs Raft. If work remains, the agent requests another tick at once.
 pub const STEP_BYTES_MAX: usize = 2 << 20;
 
-/// The bytes that each variable or argument counts towards [`STEP_BYTES_MAX`] in addition to its length. Allocating and
-/// inserting it takes as long as copying this many bytes.
+/// The extra bytes that each variable or argument counts towards [`STEP_BYTES_MAX`]. Allocating and inserting a string
+/// takes as long as copying this many bytes.
 pub const STRING_WORK_BYTES: usize = 64;
 
 /// The longest message of a container in a pod's status, in bytes; the kubelet's limit for a termination message
 /// (`MaxContainerTerminationMessageLength`). A runtime's error may repeat a whole command line.
 pub const MESSAGE_BYTES_MAX: usize = 4_096;
 
-/// The maximum total size of all containers' messages, in bytes (the kubelet's `MaxPodTerminationMessageLogLength`). A
-/// status with all of them must fit into the stored pod.
+/// The maximum total size of all containers' messages, in bytes (the kubelet's `MaxPodTerminationMessageLogLength`).
+/// The limit ensures that the pod, with all messages in its status, can still be stored.
 pub const MESSAGES_BYTES_MAX: usize = 12 << 10;
 
-/// The longest image name in a status, in bytes. The longest valid reference has 255 bytes of repository, 128 of tag,
-/// and a digest; a longer name cannot be pulled, and would appear in the status three times.
+/// The longest image name in a status, in bytes. A valid name has at most 255 bytes of repository, 128 bytes of tag,
+/// and a digest. A longer name cannot be pulled, but without this limit it would appear in the status three times.
 pub const IMAGE_BYTES_MAX: usize = 600;
 
 /// The bytes that each container's message may always use, even if many containers share [`MESSAGES_BYTES_MAX`].

@@ -1,5 +1,5 @@
-//! The types of probes and lifecycle hooks ([`Check`]), and their results ([`Verdict`]). `env/probe.rs` and
-//! `actors/worker/checks.rs` perform them.
+//! The types that describe probes and lifecycle hooks ([`Check`]), and their results ([`Verdict`]). `env/probe.rs` and
+//! `actors/worker/checks.rs` run the checks.
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ pub enum Check {
 }
 
 impl Check {
-    /// Roughly how much memory it takes, in bytes.
+    /// The approximate memory size of the check, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Exec(command) => command.iter().map(String::len).sum(),
@@ -75,11 +75,11 @@ impl Check {
 /// A GET request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpCheck {
-    /// With the scheme `http` or `https`. A certificate is not verified.
+    /// The URL, with the scheme `http` or `https`. The server's certificate is not verified.
     pub url: String,
-    /// Headers that are sent in addition to the default `User-Agent` and `Accept`, or that replace them.
+    /// Extra headers. A `User-Agent` or `Accept` header here replaces the default header of that name.
     pub headers: Vec<(String, String)>,
-    /// `User-Agent`, unless `headers` has one.
+    /// The default `User-Agent` header.
     pub user_agent: &'static str,
 }
 
@@ -90,7 +90,7 @@ pub enum Verdict {
     Succeeded,
     /// The check succeeded, but with a warning for the user.
     Warned(String),
-    /// It failed, with the reason.
+    /// The check failed, for this reason.
     Failed(String),
     /// The check could not be run, so the container's health is unknown.
     Errored(String),
@@ -107,7 +107,7 @@ pub struct Probing {
     pub id: String,
     /// Which probe.
     pub kind: ProbeKind,
-    /// When to begin, on the clock that is passed to [`super::Agent::step`]. At most a second ahead.
+    /// When to begin, on the clock that is passed to [`super::Agent::step`]. At most one second in the future.
     pub at: Duration,
     /// The probe fails if it takes longer than this.
     pub timeout: Duration,
@@ -115,8 +115,8 @@ pub struct Probing {
     pub check: Check,
 }
 
-/// The content of an Event about a pod. Notes cover only what the pod's status does not show; the leader derives the
-/// other Events from the status.
+/// The content of an Event about a pod. A note is sent only for facts that the pod's status does not show. The leader
+/// derives all other Events from the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// The pod.

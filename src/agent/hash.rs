@@ -5,8 +5,8 @@ use serde::Serialize;
 
 use crate::resource::fnv;
 
-/// Hashes the fields of a container's definition that cannot change while it runs. The hash must be the same in all
-/// releases.
+/// Hashes the fields of a container's definition that cannot change without a restart. CPU and memory are left out if
+/// they can be resized in place. Every Kagero release must compute the same hash.
 pub fn spec_hash(container: &Container) -> String {
     let mut immutable = container.clone();
     let policies = container.resize_policy.iter().flatten();
@@ -32,6 +32,6 @@ pub fn spec_hash(container: &Container) -> String {
 
 /// A hash of a value's JSON.
 pub fn fingerprint(value: &impl Serialize) -> u64 {
-    let json = serde_json::to_vec(value).expect("plain data serialises into memory");
+    let json = serde_json::to_vec(value).expect("serialising plain data cannot fail");
     fnv::hash(fnv::OFFSET, &json)
 }

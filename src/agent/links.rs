@@ -1,4 +1,4 @@
-//! [`ServiceLinks`]: the variables by which a pod's programs find Services, `WEB_SERVICE_HOST` and so on.
+//! [`ServiceLinks`] builds the environment variables that tell a pod where Services are, such as `WEB_SERVICE_HOST`.
 //!
 //! Names and values are the same as the kubelet's (`pkg/kubelet/envvars`), including the Docker link variables. A pod
 //! sees the Services that exist when its container starts.
@@ -9,7 +9,7 @@ use imbl::OrdMap;
 
 use crate::resource::ObjectKey;
 
-/// Namespace and name of the API's Service. Every pod gets its variables.
+/// The namespace and name of the Service for the Kubernetes API. Every pod gets the variables of this Service.
 const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 
 /// The Services that have an address. Cheap to clone.
@@ -21,7 +21,7 @@ pub struct ServiceLinks(OrdMap<ObjectKey, Arc<ServiceLink>>);
 pub struct ServiceLink {
     /// `clusterIP`.
     pub address: String,
-    /// Its ports, in their order.
+    /// The Service's ports, in the order of its spec.
     pub ports: Vec<LinkedPort>,
 }
 
@@ -49,9 +49,9 @@ impl ServiceLinks {
         true
     }
 
-    /// The variables for a pod of this namespace. Without `links_enabled` (`enableServiceLinks`) the pod gets only the variables
-    /// of the API's Service. They are built lazily, one Service at a time, because all of them together may need more
-    /// memory than the node has.
+    /// The variables for a pod of this namespace. If `links_enabled` (`enableServiceLinks`) is false, the pod gets only
+    /// the variables of [`API_SERVICE`]. The variables are built lazily, one Service at a time, because the variables
+    /// of all Services may need more memory than the node has.
     pub(super) fn variables(
         &self,
         namespace: &str,
@@ -177,6 +177,6 @@ mod tests {
             api,
             "enableServiceLinks: false"
         );
-        assert_eq!(variable_lines("default", true), api, "the API appears once");
+        assert_eq!(variable_lines("default", true), api, "the API's variables should appear once");
     }
 }

@@ -1,7 +1,7 @@
 //! The ConfigMaps and Secrets that a node's pods refer to, each stored once.
 //!
-//! The data is packed ([`Data`]): as a map of strings, a ConfigMap with tens of thousands of short keys takes ten times
-//! the memory of its JSON, and the control plane's state is in the same process.
+//! The data is packed into a few buffers ([`Data`]) to save memory, which the control plane in this process also needs.
+//! As a map of strings, a ConfigMap with tens of thousands of short keys would take ten times the size of its JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,8 +10,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSp
 
 use crate::resource::cache::reads::Read;
 
-/// The data of a ConfigMap or a Secret. Invariant: `entries` are sorted by key, and each begins where the one before
-/// ends.
+/// The data of a ConfigMap or a Secret. Invariants: `entries` is sorted by key. Each key and each value begins where
+/// the previous key or value ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Data {
     keys: Box<str>,
@@ -19,13 +19,13 @@ pub struct Data {
     entries: Box<[Entry]>,
 }
 
-/// Where a key and its value end in `keys` and `values`.
+/// The offsets at which one key ends in `Data::keys`, and its value ends in `Data::values`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     key: u32,
     value: u32,
-    /// An environment variable can hold the value: it is not from a ConfigMap's `binaryData`.
-    for_variables: bool,
+    /// Whether an environment variable may use the value. False for a ConfigMap's `binaryData`.
+    is_valid_in_env: bool,
 }
 
 /// One key with its value.
@@ -35,22 +35,22 @@ pub struct Pair<'a> {
     pub key: &'a str,
     /// Its value.
     pub value: &'a [u8],
-    /// An environment variable can hold the value.
-    pub for_variables: bool,
+    /// Whether an environment variable may use the value.
+    pub is_valid_in_env: bool,
 }
 
 impl Data {
     fn new(mut pairs: Vec<(String, Vec<u8>, bool)>) -> Self {
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
         let (mut keys, mut values, mut entries) = (String::new(), Vec::new(), Vec::new());
-        let end = |length: usize| u32::try_from(length).expect("an object has some MB at most");
-        for (key, value, for_variables) in pairs {
+        let end = |length: usize| u32::try_from(length).expect("objects are far smaller than 4 GiB");
+        for (key, value, is_valid_in_env) in pairs {
             keys.push_str(&key);
             values.extend(value);
             entries.push(Entry {
                 key: end(keys.len()),
                 value: end(values.len()),
-                for_variables,
+                is_valid_in_env,
             });
         }
         Self {
@@ -67,7 +67,7 @@ impl Data {
         Pair {
             key: &self.keys[key as usize..entry.key as usize],
             value: &self.values[value as usize..entry.value as usize],
-            for_variables: entry.for_variables,
+            is_valid_in_env: entry.is_valid_in_env,
         }
     }
 
@@ -114,7 +114,7 @@ const VOLUME_SPEC: &str = "spec";
 
 impl From<PersistentVolume> for Data {
     fn from(volume: PersistentVolume) -> Self {
-        let spec = serde_json::to_vec(&volume.spec).expect("a spec serialises into memory");
+        let spec = serde_json::to_vec(&volume.spec).expect("serialising a spec cannot fail");
         Self::new(vec![(VOLUME_SPEC.to_owned(), spec, false)])
     }
 }
@@ -126,7 +126,7 @@ impl Data {
     }
 }
 
-/// The name under which a pod's tokens are stored among its Secrets. It is not a valid Secret name.
+/// The name under which a pod's tokens are stored among the pod's Secrets. No real Secret can have this name.
 pub const TOKENS: &str = "/tokens";
 
 /// Data by the name of its ConfigMap, Secret or claim.
@@ -148,9 +148,9 @@ pub struct Referred {
 pub(super) struct Maps(BTreeMap<Read, Arc<Data>>);
 
 impl Maps {
-    /// Stores the ConfigMaps and Secrets that the leader sent; `None` means deleted. If the message is `full`, all
-    /// others are dropped. Returns only the objects whose data changed, because a new annotation, for example, does not
-    /// affect a pod.
+    /// Stores the ConfigMaps and Secrets that the leader sent; `None` means deleted. If `full` is true, all objects
+    /// that are not in `received` are dropped. Returns only the objects whose data changed. Other changes, such as a
+    /// new annotation, do not affect a pod.
     pub(super) fn update(
         &mut self,
         full: bool,
@@ -215,7 +215,7 @@ mod tests {
     fn packing_preserves_the_data() {
         let packed = data(json!({"data": {"c": "3", "a": ""}, "binaryData": {"b": "AAE="}}));
         let pairs = packed.pairs();
-        let pairs: Vec<_> = pairs.map(|p| (p.key, p.value, p.for_variables)).collect();
+        let pairs: Vec<_> = pairs.map(|p| (p.key, p.value, p.is_valid_in_env)).collect();
         let expected: [(&str, &[u8], bool); 3] =
             [("a", b"", true), ("b", &[0, 1], false), ("c", b"3", true)];
         assert_eq!(pairs, expected);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_maps_are_unchanged_and_kept_once() {
+    fn receiving_equal_data_reports_no_change_and_keeps_the_stored_copy() {
         let read = Read::ConfigMap(ObjectKey::new("n", "m"));
         let received = |text: &str| {
             let data = Arc::new(data(json!({"data": {"k": text}})));
@@ -249,6 +249,6 @@ mod tests {
         assert!(maps.lookup(&changed).config_maps.is_empty());
         maps.update(false, received("2"));
         maps.update(true, Vec::new());
-        assert!(maps.0.is_empty(), "a full set drops all other objects");
+        assert!(maps.0.is_empty(), "a full set should drop all other objects");
     }
 }

@@ -31,10 +31,10 @@ use crate::actors::raft::peer::{LeaderMember, RaftPeer};
 use crate::actors::replica::Replica;
 use crate::actors::services::{self, ServiceProxy};
 use crate::actors::worker::folders::{self, Folders};
-use crate::actors::worker::moves::has_unsaved;
+use crate::actors::worker::moves::has_unsaved_volume;
 use crate::actors::worker::routes::keep_routes;
 use crate::actors::worker::session::LeaderSession;
-use crate::actors::worker::termination_watcher::{Neighbours, TerminationWatcher};
+use crate::actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
 use crate::control::machines::Ledger;
 use crate::env::Env;
 use crate::env::signer::Signer;
@@ -208,7 +208,7 @@ pub(super) fn unsaved_volumes_check(
         has_store
             && cluster_view
                 .as_ref()
-                .is_some_and(|cluster_view| has_unsaved(&cluster_view.view, &node))
+                .is_some_and(|cluster_view| has_unsaved_volume(&cluster_view.view, &node))
     })
 }
 
@@ -229,13 +229,13 @@ pub(super) fn watch_termination(
         // A node that is not a member has no Raft configuration.
         soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
     };
-    let neighbours = Neighbours {
+    let collaborators = Collaborators {
         leader_session: leader_session.clone().recipient(),
         drained: leader_session.clone().recipient(),
         membership: membership.clone().recipient(),
         is_needed: Box::new(move || is_voter() || has_unsaved_volumes()),
     };
-    TerminationWatcher::new(env.cloud.clone(), neighbours).start();
+    TerminationWatcher::new(env.cloud.clone(), collaborators).start();
 }
 
 /// Starts copying a small part of the cluster's state from the members, while this node holds no Raft replica itself.

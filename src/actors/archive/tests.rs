@@ -127,7 +127,7 @@ async fn an_epoch_is_claimed_once() {
 #[tokio::test]
 async fn a_claim_whose_answer_was_lost_is_read_back() {
     let (bucket, archive) = archive();
-    bucket.loses_answers.set(true);
+    bucket.loses_responses.set(true);
     assert_eq!(archive.claim(&claim(1)).await, Ok(claim(1)));
     assert_eq!(archive.claim(&claim(2)).await, Ok(claim(1)));
     bucket.unreadable.set(true);
@@ -138,7 +138,7 @@ async fn a_claim_whose_answer_was_lost_is_read_back() {
         "claiming should fail if the winner is unknown"
     );
     bucket.objects.borrow_mut().clear();
-    bucket.loses_answers.set(false);
+    bucket.loses_responses.set(false);
     assert_eq!(
         archive.claim(&claim(2)).await,
         Ok(claim(2)),

@@ -1,4 +1,4 @@
-//! Where connections to one Service go, and what DNS answers for it. Pure.
+//! Computes where the connections to one Service go, and what DNS answers for that Service. This module does no I/O.
 //!
 //! The behaviour follows kube-proxy and CoreDNS, with three differences. `sessionAffinity` has no timeout. With
 //! `externalTrafficPolicy: Local`, a pod that connects to an external address of the Service is treated like an
@@ -15,9 +15,9 @@ use serde::Deserialize;
 
 use crate::resource::cache::SERVICE_NAME;
 
-/// The maximum number of endpoints of a Service, counted once per port and address of the Service. Every node keeps a
-/// list for each port and address, in its memory and in the kernel. So a Service with ten ports may have five thousand
-/// pods. If it has more, some get no connections, and the node reports that.
+/// The maximum number of backends of one Service. Every node keeps a list of endpoints for each port and address of the
+/// Service, in memory and in the kernel, and all lists count. For example, a Service with ten ports may have about five
+/// thousand pods. Pods beyond the limit get no connections, and the node reports a warning.
 const BACKENDS_MAX: usize = 200_000;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
@@ -31,7 +31,7 @@ pub(super) struct Service {
     pub(super) status: ServiceStatus,
 }
 
-/// An `EndpointSlice`, with as much of its metadata as is needed.
+/// The fields of an `EndpointSlice` that routing needs.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Slice {
@@ -52,7 +52,7 @@ struct SliceMetadata {
 }
 
 impl Slice {
-    /// The family of its addresses; `None` if they are names.
+    /// The IP family of the slice's addresses; `None` if the addresses are DNS names.
     fn family(&self) -> Option<IpFamily> {
         match &*self.address_type {
             "IPv4" => Some(IpFamily::V4),
@@ -61,7 +61,7 @@ impl Slice {
         }
     }
 
-    /// The Service, of the same namespace, whose endpoints these are.
+    /// The name of the Service that this slice belongs to. The Service is in the same namespace.
     pub(super) fn service(&self) -> Option<&str> {
         self.metadata.labels.get(SERVICE_NAME).map(String::as_str)
     }
@@ -74,7 +74,8 @@ pub(super) struct NodeLocation {
     pub(super) nodes: BTreeSet<String>,
     /// The zone, if the node has one.
     pub(super) zone: Option<String>,
-    /// Where the cluster's own processes listen. A Service with such an outside address would cut them off from each other.
+    /// The addresses and ports on which the cluster's own processes listen. A Service may not use these as external
+    /// addresses, because the processes could then no longer reach each other.
     pub(super) reserved: BTreeSet<(IpAddr, u16)>,
 }
 
@@ -86,20 +87,20 @@ impl NodeLocation {
     }
 }
 
-/// All that a node does for one Service.
+/// The forwarding rules and the DNS record that a node keeps for one Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Routes {
-    /// The backends of each binding. Bindings without endpoints are left out.
+    /// The backends of each binding (an address, a protocol and a port). Bindings without endpoints are left out.
     pub(super) bindings: BTreeMap<Binding, Backends>,
-    /// The addresses that the cluster allocated to the Service. Its other addresses are only requested by it.
+    /// The addresses that the cluster allocated to the Service. External addresses are not allocated, only requested.
     pub(super) cluster_ips: BTreeSet<IpAddr>,
     pub(super) name: Option<DnsService>,
-    /// Endpoints that get no connections, because there are too many.
+    /// The number of endpoints that get no connections because the Service exceeds [`BACKENDS_MAX`].
     pub(super) left_out: usize,
 }
 
 impl Routes {
-    /// Whether the Service only requests this binding's address, so that another Service may take precedence.
+    /// Whether the binding's address is not a cluster IP of this Service. Another Service may then take precedence.
     pub(super) fn is_only_requested(&self, binding: Binding) -> bool {
         binding
             .address
@@ -126,7 +127,7 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocati
         };
     }
     let cluster_ips: Vec<_> = addresses(spec).collect();
-    // Each family has lists of its own, and the endpoints of its own slices.
+    // Each IP family has separate backend lists, which are filled from the slices of that family.
     let (mut bindings, mut left_out) = (BTreeMap::<Binding, Backends>::new(), 0);
     let (cluster_ips_max, node_ports) = (2, 1);
     let addresses_max = cluster_ips_max + outside_addresses(service).count() + node_ports;
@@ -137,11 +138,11 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocati
         let (groups, excess) = endpoint_groups(&slices, BACKENDS_MAX / list_count, location);
         left_out += excess;
         let ports = spec.ports.iter().flatten();
-        let of_family: BTreeMap<_, _> = ports
+        let family_bindings: BTreeMap<_, _> = ports
             .flat_map(|port| bindings_of(service, port, &groups, location))
             .filter(|(binding, _)| binding.address.is_none_or(|address| family.has(address)))
             .collect();
-        for (binding, mut backends) in of_family {
+        for (binding, mut backends) in family_bindings {
             // A node port has the endpoints of both families.
             let merged = bindings.entry(binding).or_default();
             merged.sticky = backends.sticky;
@@ -172,9 +173,9 @@ pub(super) fn health(
     location: &NodeLocation,
 ) -> Option<(SocketAddr, usize)> {
     let port = u16::try_from(service.spec.health_check_node_port?).ok()?;
-    // A pod is in a slice of each family, and counts once.
-    let first = families(&service.spec).next();
-    let slices = slices.iter().filter(|slice| slice.family() == first);
+    // A dual-stack pod is in one slice of each IP family. Use only the first family, so that the pod counts once.
+    let first_family = families(&service.spec).next();
+    let slices = slices.iter().filter(|slice| slice.family() == first_family);
     let endpoints = slices.flat_map(|slice| slice.endpoints.iter().flatten());
     let local_ready =
         endpoints.filter(|endpoint| is_ready(endpoint) && location.is_local(endpoint));
@@ -190,13 +191,13 @@ pub(super) fn health(
     (port != 0).then_some((SocketAddr::new(wildcard, port), pods.len()))
 }
 
-/// The families of the Service's own addresses; IPv4 if it has none.
+/// The IP families of the Service's cluster IPs; IPv4 if the Service has no cluster IP.
 fn families(spec: &ServiceSpec) -> impl Iterator<Item = IpFamily> {
     let mut families = addresses(spec).map(IpFamily::of);
     std::iter::once(families.next().unwrap_or(IpFamily::V4)).chain(families)
 }
 
-/// The Service's own addresses.
+/// The Service's cluster IPs.
 fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
     let cluster_ips = spec.cluster_ips.iter().flatten();
     let is_other = |text: &&String| Some(*text) != spec.cluster_ip.as_ref();
@@ -204,7 +205,7 @@ fn addresses(spec: &ServiceSpec) -> impl Iterator<Item = IpAddr> {
     texts.filter_map(|text| text.parse().ok())
 }
 
-/// The addresses outside of the cluster's own range that a Service asks for.
+/// The Service's external addresses: its `externalIPs` and the addresses of its load balancer.
 pub(super) fn outside_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {
     let external = service.spec.external_ips.iter().flatten();
     let texts = external.chain(load_balancer_ips(service));
@@ -214,7 +215,7 @@ pub(super) fn outside_addresses(service: &Service) -> impl Iterator<Item = IpAdd
 fn bindings_of(
     service: &Service,
     port: &ServicePort,
-    groups: &[Group<'_>],
+    groups: &[SliceEndpoints<'_>],
     location: &NodeLocation,
 ) -> Vec<(Binding, Backends)> {
     let spec = &service.spec;
@@ -249,8 +250,8 @@ fn bindings_of(
         .collect()
 }
 
-/// The load balancer's addresses, unless it forwards packets to the node ports (`ipMode: Proxy`). There are none if
-/// `loadBalancerSourceRanges` is set, because Kagero does not check the clients' addresses.
+/// The load balancer's addresses, except those with `ipMode: Proxy`, whose packets arrive at the node ports.
+/// Returns nothing if `loadBalancerSourceRanges` is set, because Kagero does not check the clients' addresses.
 fn load_balancer_ips(service: &Service) -> impl Iterator<Item = &String> {
     let ranges = service.spec.load_balancer_source_ranges.as_ref();
     let is_unrestricted = ranges.is_none_or(Vec::is_empty);
@@ -265,18 +266,18 @@ fn load_balancer_ips(service: &Service) -> impl Iterator<Item = &String> {
 }
 
 /// The endpoints of a slice, with their addresses.
-struct Group<'a> {
+struct SliceEndpoints<'a> {
     slice: &'a Slice,
     endpoints: Vec<(IpAddr, &'a Endpoint)>,
 }
 
-/// The endpoints of a Service that may get connections: at most `max_endpoints` on this machine, and at most `max_endpoints` on other
-/// machines. Also returns the number of endpoints that are left out.
+/// The endpoints of a Service that may get connections: at most `max_endpoints` on this machine, and at most
+/// `max_endpoints` on all other machines together. Also returns the number of endpoints that are left out.
 fn endpoint_groups<'a>(
     slices: &[&'a Slice],
     max_endpoints: usize,
     location: &NodeLocation,
-) -> (Vec<Group<'a>>, usize) {
+) -> (Vec<SliceEndpoints<'a>>, usize) {
     let mut free_slots = [max_endpoints, max_endpoints];
     let mut left_out = 0;
     let mut fits = |endpoint: &Endpoint| {
@@ -288,14 +289,14 @@ fn endpoint_groups<'a>(
     };
     let group = |slice: &&'a Slice| {
         let endpoints = slice.endpoints.iter().flatten();
-        let usable = endpoints.filter(|endpoint| is_ready(endpoint) || still_serves(endpoint));
-        let located = usable.filter_map(|endpoint| {
+        let usable = endpoints.filter(|endpoint| is_ready(endpoint) || is_terminating_and_serving(endpoint));
+        let with_addresses = usable.filter_map(|endpoint| {
             let address = endpoint.addresses.first()?.parse().ok()?;
             fits(endpoint).then_some((address, endpoint))
         });
-        Group {
+        SliceEndpoints {
             slice,
-            endpoints: located.collect(),
+            endpoints: with_addresses.collect(),
         }
     };
     let groups = slices.iter().map(group).collect();
@@ -305,13 +306,13 @@ fn endpoint_groups<'a>(
 /// An endpoint that may get connections.
 struct Candidate<'a> {
     endpoint: (IpAddr, u16),
-    source: &'a Endpoint,
+    object: &'a Endpoint,
 }
 
-/// The endpoints of a port of a Service: those that have a port of the same name.
-fn candidates<'a>(port: &ServicePort, groups: &[Group<'a>]) -> Vec<Candidate<'a>> {
+/// The endpoints for one port of a Service. They come from the slices that have a port of the same name and protocol.
+fn candidates<'a>(port: &ServicePort, groups: &[SliceEndpoints<'a>]) -> Vec<Candidate<'a>> {
     let name = port.name.as_deref().unwrap_or_default();
-    let mut all = Vec::new();
+    let mut found = Vec::new();
     for group in groups {
         let ports = group.slice.ports.iter().flatten();
         let matching = ports.filter(|slice_port| {
@@ -322,13 +323,13 @@ fn candidates<'a>(port: &ServicePort, groups: &[Group<'a>]) -> Vec<Candidate<'a>
             .filter_map(|slice_port| u16::try_from(slice_port.port?).ok())
             .collect();
         for port in numbers {
-            all.extend(group.endpoints.iter().map(|&(address, source)| Candidate {
+            found.extend(group.endpoints.iter().map(|&(address, object)| Candidate {
                 endpoint: (address, port),
-                source,
+                object,
             }));
         }
     }
-    all
+    found
 }
 
 /// Chooses the ready endpoints or, if there are none, the terminating ones that still serve. With the policy `Local`,
@@ -342,24 +343,24 @@ fn choose_endpoints(
     let only_local = policy.is_some_and(|policy| policy == "Local");
     let allowed: Vec<_> = candidates
         .iter()
-        .filter(|candidate| !only_local || location.is_local(candidate.source))
+        .filter(|candidate| !only_local || location.is_local(candidate.object))
         .collect();
     let mut chosen: Vec<_> = allowed
         .iter()
         .copied()
-        .filter(|candidate| is_ready(candidate.source))
+        .filter(|candidate| is_ready(candidate.object))
         .collect();
     if chosen.is_empty() {
         chosen = allowed
             .into_iter()
-            .filter(|candidate| still_serves(candidate.source))
+            .filter(|candidate| is_terminating_and_serving(candidate.object))
             .collect();
     }
     if spec.traffic_distribution.as_deref() == Some("PreferClose")
         && let Some(zone) = &location.zone
     {
         let is_same_zone =
-            |candidate: &&Candidate<'_>| candidate.source.zone.as_ref() == Some(zone);
+            |candidate: &&Candidate<'_>| candidate.object.zone.as_ref() == Some(zone);
         if chosen.iter().any(&is_same_zone) {
             chosen.retain(is_same_zone);
         }
@@ -376,7 +377,7 @@ fn is_ready(endpoint: &Endpoint) -> bool {
     conditions.and_then(|state| state.ready).unwrap_or(true)
 }
 
-fn still_serves(endpoint: &Endpoint) -> bool {
+fn is_terminating_and_serving(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().is_some_and(|state| {
         state.terminating == Some(true) && state.serving.or(state.ready).unwrap_or(true)
     })
@@ -384,7 +385,7 @@ fn still_serves(endpoint: &Endpoint) -> bool {
 
 /// The ready endpoints, each with its named ports.
 fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
-    let mut all = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
+    let mut ports_by_endpoint = BTreeMap::<(IpAddr, Option<String>), Vec<Arc<[DnsPort]>>>::new();
     for slice in slices {
         let ports = slice.ports.iter().flatten();
         let ports = ports.filter_map(|port| {
@@ -393,16 +394,16 @@ fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
         let ports: Arc<[DnsPort]> = ports.collect();
         let endpoints = slice.endpoints.iter().flatten();
         for endpoint in endpoints.filter(|endpoint| is_ready(endpoint)) {
-            // All addresses of an endpoint are the same pod.
+            // All addresses of an endpoint belong to the same pod, so the first address is enough.
             let address = endpoint.addresses.first();
             if let Some(address) = address.and_then(|text| text.parse().ok()) {
                 let key = (address, endpoint.hostname.clone());
-                all.entry(key).or_default().push(ports.clone());
+                ports_by_endpoint.entry(key).or_default().push(ports.clone());
             }
         }
     }
-    let all = all.into_iter();
-    all.map(|((address, hostname), ports)| DnsEndpoint {
+    let ports_by_endpoint = ports_by_endpoint.into_iter();
+    ports_by_endpoint.map(|((address, hostname), ports)| DnsEndpoint {
         address,
         hostname,
         ports,

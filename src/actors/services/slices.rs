@@ -7,14 +7,14 @@ use crate::resource::ObjectKey;
 /// An index in both directions. Invariant: both maps hold the same pairs.
 #[derive(Debug, Default)]
 pub(in crate::actors) struct SliceIndex {
-    /// The Service of each slice, also after the slice is gone.
+    /// The Service of each slice. It is needed when a slice is deleted, because the slice's label is then gone.
     service_of: BTreeMap<ObjectKey, ObjectKey>,
     slices_of: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
 }
 
 impl SliceIndex {
-    /// Records the name of the Service to which a slice belongs now. Returns the Services that this concerns: the
-    /// earlier one and the present one.
+    /// Records that a slice now belongs to the Service named `service`. Returns the affected Services: the slice's
+    /// previous Service and its current Service.
     pub(in crate::actors) fn assign(
         &mut self,
         slice: &ObjectKey,

@@ -1,4 +1,4 @@
-//! [`ServiceTable`] holds a node's routes for all Services, and computes the differences after each change. Pure.
+//! [`ServiceTable`] holds a node's routes for all Services, and computes the differences after each change. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,15 @@ use crate::resource::ObjectKey;
 
 /// The routes of all Services.
 ///
-/// Invariant: `owners` has exactly the bindings of `routes`, each with all Services that want it.
+/// Invariant: `owners` has exactly the bindings that occur in `routes`. For each binding, it lists all Services that
+/// want the binding.
 #[derive(Debug, Default)]
 pub(super) struct ServiceTable {
     routes: BTreeMap<ObjectKey, Routes>,
-    /// `false` sorts first, so an address belongs to the Service that it was allocated to, and not to a Service that
-    /// requests it as an external address. Otherwise any user who may write a Service could take the connections of all
-    /// others.
+    /// The Services that want each binding. The first Service in the set gets the binding.
+    ///
+    /// The `bool` is false if the address is the Service's cluster IP, and `false` sorts first. So a cluster IP wins
+    /// over an external address. Otherwise any user who may write a Service could steal other Services' connections.
     owners: BTreeMap<Binding, BTreeSet<(bool, ObjectKey)>>,
 }
 
@@ -62,8 +64,10 @@ impl ServiceTable {
         self.routes.get(key).map_or(0, |routes| routes.left_out)
     }
 
-    /// Two Services may request the same external address and port. The first by name gets it, as long as it has
-    /// endpoints.
+    /// The backends of the Service that owns `binding`. `key_routes` is used as the routes of the Service `key`.
+    ///
+    /// If two Services with endpoints request the same external address and port, the first Service by name is the
+    /// owner.
     fn owner_backends<'a>(
         &'a self,
         binding: Binding,

@@ -17,7 +17,8 @@ fn service(overrides: Value) -> Service {
     serde_json::from_value(json!({"metadata": {"name": "web"}, "spec": spec})).unwrap()
 }
 
-/// A slice whose endpoints serve at 8080. Each is `10.42.NODE.LAST`, on the node `nNODE`, in one of these states.
+/// A slice whose endpoints listen on port 8080. For example, `(1, 2, "ready")` is a ready pod at `10.42.1.2` on node
+/// n1.
 fn slice(endpoints: &[(u8, u8, &str)]) -> Slice {
     let endpoint = |(node, last, state): &(u8, u8, &str)| {
         let conditions = match *state {
@@ -45,7 +46,7 @@ fn location() -> NodeLocation {
     }
 }
 
-/// `10.43.0.20:80 10.42.1.2:8080 …` for each binding; `*` is all addresses of the machine.
+/// Formats each binding and its endpoints as a line, like `10.43.0.20:80 10.42.1.2:8080`. `*` means any node address.
 fn lines(routes: &Routes) -> Vec<String> {
     let line = |(binding, backends): (&Binding, &Backends)| {
         let address = binding
@@ -72,7 +73,7 @@ fn connections_go_to_ready_endpoints() {
     let plain = service(json!({}));
     let endpoints = [
         (1, 2, "ready"),
-        (2, 3, "unsaid"),
+        (2, 3, "no conditions"),
         (2, 4, "starting"),
         (2, 5, "ending"),
     ];
@@ -82,7 +83,7 @@ fn connections_go_to_ready_endpoints() {
     );
     assert!(
         route_lines(&plain, &[(1, 2, "starting")]).is_empty(),
-        "without a ready endpoint, connections are refused"
+        "without a ready endpoint, there should be no route"
     );
     let sticky = service(json!({"sessionAffinity": "ClientIP"}));
     assert_eq!(
@@ -111,12 +112,12 @@ fn endpointslice_many_ips_and_endpointslice_many_ports() {
         manual_slice(&["10.42.1.2"], &[("http", 8080)]),
         manual_slice(&["10.42.2.3"], &[("http", 9090)]),
     ];
-    let both = lines(&routes(&plain, &[&slices[0], &slices[1]], &location()));
-    assert_eq!(both, ["10.43.0.20:80 10.42.1.2:8080 10.42.2.3:9090"]);
+    let merged_lines = lines(&routes(&plain, &[&slices[0], &slices[1]], &location()));
+    assert_eq!(merged_lines, ["10.43.0.20:80 10.42.1.2:8080 10.42.2.3:9090"]);
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}]);
-    let two = service(json!({ "ports": ports }));
+    let two_ports = service(json!({ "ports": ports }));
     let slice = manual_slice(&["10.42.1.2"], &[("a", 8080), ("b", 9090)]);
-    let actual = lines(&routes(&two, &[&slice], &location()));
+    let actual = lines(&routes(&two_ports, &[&slice], &location()));
     assert_eq!(
         actual,
         [
@@ -127,7 +128,7 @@ fn endpointslice_many_ips_and_endpointslice_many_ports() {
 }
 
 #[test]
-fn a_service_with_many_ports_has_fewer_endpoints_at_each() {
+fn a_service_with_many_ports_gets_fewer_endpoints_per_port() {
     let ports: Vec<Value> = (1..=1_000)
         .map(|port| json!({"name": format!("p{port}"), "port": port}))
         .collect();
@@ -140,13 +141,13 @@ fn a_service_with_many_ports_has_fewer_endpoints_at_each() {
     let slice: Slice = serde_json::from_value(slice).unwrap();
     let routes = routes(&many_ports, &[&slice], &location());
     let [backends] = &routes.bindings.values().collect::<Vec<_>>()[..] else {
-        panic!("only one port has endpoints")
+        panic!("exactly one port should have endpoints")
     };
     assert!((10..1_000).contains(&backends.endpoints.len()));
     let local_endpoint = ([10, 42, 3, 249].into(), 8080);
     assert!(
         backends.endpoints.contains(&local_endpoint),
-        "a pod of this machine is never left out for others"
+        "a local pod should not be left out in favour of remote pods"
     );
     assert_eq!(routes.left_out, 1_000 - backends.endpoints.len());
 }
@@ -160,7 +161,7 @@ fn service_tcp_udp_same_port() {
     let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.1.2"]}],
         "ports": [{"name": "t", "port": 8080}, {"name": "u", "port": 8080, "protocol": "UDP"}]});
     let slice = serde_json::from_value(slice).unwrap();
-    let served = |ports: Value| {
+    let protocols_of = |ports: Value| {
         let routes = routes(&service(json!({ "ports": ports })), &[&slice], &location());
         routes
             .bindings
@@ -168,9 +169,9 @@ fn service_tcp_udp_same_port() {
             .map(|binding| binding.protocol)
             .collect::<Vec<_>>()
     };
-    assert_eq!(served(json!([tcp, udp])), [Protocol::Tcp, Protocol::Udp]);
-    assert_eq!(served(json!([tcp])), [Protocol::Tcp]);
-    assert_eq!(served(json!([udp])), [Protocol::Udp]);
+    assert_eq!(protocols_of(json!([tcp, udp])), [Protocol::Tcp, Protocol::Udp]);
+    assert_eq!(protocols_of(json!([tcp])), [Protocol::Tcp]);
+    assert_eq!(protocols_of(json!([udp])), [Protocol::Udp]);
 }
 
 #[test]
@@ -183,11 +184,11 @@ fn terminating_endpoints_serve_if_no_other_is_ready() {
 }
 
 #[test]
-fn outside_addresses_and_node_ports_have_a_policy_of_their_own() {
-    let all = json!({"type": "LoadBalancer", "externalIPs": ["192.0.2.7"], "externalTrafficPolicy": "Local",
+fn external_addresses_and_node_ports_use_the_external_traffic_policy() {
+    let overrides = json!({"type": "LoadBalancer", "externalIPs": ["192.0.2.7"], "externalTrafficPolicy": "Local",
         "ports": [{"name": "http", "port": 80, "protocol": "TCP", "nodePort": 30080}]});
-    let mut both = service(all);
-    both.status = serde_json::from_value(json!({"loadBalancer": {"ingress": [
+    let mut balancer = service(overrides);
+    balancer.status = serde_json::from_value(json!({"loadBalancer": {"ingress": [
         {"ip": "198.51.100.1"}, {"ip": "198.51.100.9", "ipMode": "Proxy"}, {"hostname": "lb.example"}]}})).unwrap();
     let endpoints = [(1, 2, "ready"), (2, 3, "ready")];
     let expected = [
@@ -196,15 +197,15 @@ fn outside_addresses_and_node_ports_have_a_policy_of_their_own() {
         "192.0.2.7:80 10.42.1.2:8080",
         "198.51.100.1:80 10.42.1.2:8080",
     ];
-    assert_eq!(route_lines(&both, &endpoints), expected);
+    assert_eq!(route_lines(&balancer, &endpoints), expected);
     assert_eq!(
-        route_lines(&both, &endpoints[1..]),
+        route_lines(&balancer, &endpoints[1..]),
         ["10.43.0.20:80 10.42.2.3:8080"],
-        "there is no local endpoint for external traffic"
+        "without a local endpoint, only the cluster IP should be routed"
     );
-    let inside = service(json!({"internalTrafficPolicy": "Local"}));
+    let internal_local = service(json!({"internalTrafficPolicy": "Local"}));
     assert_eq!(
-        route_lines(&inside, &endpoints),
+        route_lines(&internal_local, &endpoints),
         ["10.43.0.20:80 10.42.1.2:8080"]
     );
 }
@@ -301,20 +302,20 @@ fn only_differences_are_sent_and_an_address_has_one_owner() {
     assert_eq!(
         set("a", Some(2)),
         ["192.0.2.7:80 10.42.2.2:8080"],
-        "the first Service by name owns the address"
+        "the first Service by name should own the address"
     );
     assert!(set("b", Some(3)).is_empty());
     assert_eq!(
         set("a", None),
         ["192.0.2.7:80 10.42.3.2:8080"],
-        "the next Service takes over the address"
+        "the next Service should take over the address"
     );
-    assert_eq!(set("b", None), ["192.0.2.7:80"], "no Service is left");
+    assert_eq!(set("b", None), ["192.0.2.7:80"], "no backend should remain");
 }
 
-/// CVE-2020-8554 and worse: a user who may write a Service requests the address of another Service, or of a node.
+/// A user who may write a Service requests the address of another Service, or of a node. Compare CVE-2020-8554.
 #[test]
-fn no_service_takes_the_address_of_another_or_of_the_cluster() {
+fn a_service_cannot_take_the_address_of_another_service_or_of_a_node() {
     let mut table = ServiceTable::default();
     let mut changes = Changes::default();
     let mut set = |namespace: &str, spec: Value, node: u8| {
@@ -365,24 +366,24 @@ fn each_family_of_a_service_leads_to_the_endpoints_of_that_family() {
             "ports": [{"name": "http", "port": 80, "nodePort": 30080}]}),
         )
     };
-    let both = service_with(json!(["10.43.0.20", "fd43::20"]));
+    let dual_stack = service_with(json!(["10.43.0.20", "fd43::20"]));
     let expected = [
         "*:30080 10.42.1.2:8080 fd42::2:8080",
         "10.43.0.20:80 10.42.1.2:8080",
         "2001:db8::1:80 fd42::2:8080",
         "fd43::20:80 fd42::2:8080",
     ];
-    assert_eq!(lines(&routes(&both, &slices, &location())), expected);
+    assert_eq!(lines(&routes(&dual_stack, &slices, &location())), expected);
     let health_address = "[::]:31000".parse().unwrap();
     assert_eq!(
-        health(&both, &slices, &location()),
+        health(&dual_stack, &slices, &location()),
         Some((health_address, 1))
     );
     let ipv4_routes = routes(&service_with(json!(["10.43.0.20"])), &slices, &location());
     assert_eq!(lines(&ipv4_routes), ["*:30080 10.42.1.2:8080", expected[1]]);
 }
 
-/// A node opens these ports only when it first needs them, so a Service that took them earlier would keep them.
+/// A node opens these ports only when it first needs them. Without the reservation, a Service could take them first.
 #[test]
 fn the_pod_network_ports_are_reserved() {
     let addresses = json!([{"type": "InternalIP", "address": "10.0.0.1"}]);

@@ -1,4 +1,4 @@
-//! Whole nodes in one process. Each runs in its own task set, so that dropping a [`Host`] ends it like SIGKILL.
+//! Runs whole nodes in one process. Each node has its own task set, so dropping a [`Host`] ends the node like SIGKILL.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ pub(crate) fn contact(number: u16) -> Contact {
     }
 }
 
-/// The options of the machine with this number: one of three seeds, or a later node.
+/// The options of the machine with this number. Machines 1 to 3 are the seeds: the nodes that others contact to join.
 pub(crate) fn options(number: u16) -> Options {
     Options {
         name: format!("n{number}"),
@@ -118,7 +118,7 @@ pub(crate) fn env(wires: &Wires, seed: u64) -> Env {
 }
 
 impl Host {
-    /// Starts a node. Each start needs another seed for its random numbers.
+    /// Starts a node. `seed` initialises the node's random numbers, and must be different for each start.
     pub(crate) async fn start(wires: &Wires, options: Options, seed: u64) -> Self {
         Self::start_in(env(wires, seed), options).await
     }
@@ -146,7 +146,7 @@ impl Host {
 
     /// Whether the node leads.
     pub(crate) fn leads(&self) -> bool {
-        let known = self.node.known.borrow();
+        let known = self.node.cluster_view.borrow();
         known.as_ref().is_some_and(|known| known.soft_state.leads)
     }
 }

@@ -1,6 +1,6 @@
 //! Test doubles for actor tests: in-memory networks, hosts that can be stopped, and a runtime that runs nothing.
 //!
-//! Faults inside a stream are left to the simulation. Here a host either responds, is silent or is gone.
+//! Here a host responds, stays silent or is gone. Only the simulation (`sim/`) tests faults inside a stream.
 
 pub(crate) mod host;
 pub(crate) mod network;

@@ -1,8 +1,8 @@
 //! An in-memory network: streams between addresses in one process.
 //!
-//! A connection is refused if nothing listens at its address, or if one of its ends is cut off. Data is never lost; the
-//! simulation tests that case. Nodes may have a secret or a token ([`Wires::network_as`]). Other nodes then trust their
-//! role, without TLS.
+//! A connection is refused if nothing listens at the address, or if either node is cut off. Data is never lost; only
+//! the simulation tests lost data. [`Wires::network_as`] gives a node a role, such as member or worker. Other nodes
+//! trust that role without TLS.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +24,11 @@ const STREAM_BYTES: usize = 64 << 10;
 #[derive(Clone, Default)]
 pub(crate) struct Wires {
     listeners: Rc<RefCell<Listeners>>,
-    /// Nodes that listen here can be reached only by themselves. Open connections stay open.
+    /// The addresses of nodes that are cut off. Such a node can connect only to itself. Open connections stay open.
     pub(crate) cut_off: Rc<RefCell<BTreeSet<String>>>,
 }
 
-/// The listeners by address. A connection arrives with the other end's role.
+/// The listeners by address. Each has a channel for new connections (with the client's role), and its own role.
 type Listeners = BTreeMap<String, (mpsc::UnboundedSender<(DuplexStream, Speaker)>, Speaker)>;
 
 impl Wires {
@@ -43,7 +43,7 @@ impl Wires {
         Rc::new(NodeNetwork { wires, own_address })
     }
 
-    /// The same network, as seen by a node of a cluster with this secret, which a worker does not have.
+    /// The same network, as seen by a node with the role `speaker`. The node gets `secret` only if it is a member.
     pub(crate) fn network_as(&self, speaker: Speaker, secret: &ClusterSecret) -> Rc<dyn Network> {
         Rc::new(AuthenticatedNetwork {
             wires: self.clone(),
@@ -55,11 +55,11 @@ impl Wires {
     fn open_stream(&self, address: &str, speaker: Speaker) -> io::Result<(BoxStream, Speaker)> {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let listener = self.listeners.borrow().get(address).cloned();
-        let (near, far) = duplex(STREAM_BYTES);
+        let (client_end, server_end) = duplex(STREAM_BYTES);
         let (listener, listener_role) = listener.ok_or_else(refused)?;
-        let sent = listener.send((far, speaker));
+        let sent = listener.send((server_end, speaker));
         sent.map_err(|_| refused())?;
-        Ok((Box::new(near), listener_role))
+        Ok((Box::new(client_end), listener_role))
     }
 
     fn bind(&self, address: &str, speaker: Speaker) -> io::Result<Box<dyn Listener>> {

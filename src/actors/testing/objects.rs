@@ -1,4 +1,4 @@
-//! An object store in memory that can fail.
+//! An in-memory object store in which tests can inject failures.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,15 +14,16 @@ use crate::env::objects::{Objects, ObjectsError};
 #[derive(Clone, Default)]
 pub(crate) struct MemoryObjectStore {
     pub(crate) objects: Rc<RefCell<BTreeMap<String, Bytes>>>,
+    /// All operations fail.
     pub(crate) broken: Rc<Cell<bool>>,
     /// Deletions fail.
     pub(crate) fails_deletes: Rc<Cell<bool>>,
     /// Every operation takes this long.
     pub(crate) delay: Rc<Cell<Duration>>,
-    /// Writes succeed, but the answer is an error.
-    pub(crate) loses_answers: Rc<Cell<bool>>,
-    /// Writes succeed, but the answer comes this much later.
-    pub(crate) answers_after: Rc<Cell<Duration>>,
+    /// Writes are stored, but return an error.
+    pub(crate) loses_responses: Rc<Cell<bool>>,
+    /// Writes are stored, but return only after this delay.
+    pub(crate) response_delay: Rc<Cell<Duration>>,
     /// Reads fail.
     pub(crate) unreadable: Rc<Cell<bool>>,
     /// Number of operations so far.
@@ -93,8 +94,8 @@ impl Objects for MemoryObjectStore {
         }
         let content = pieces.concat().into();
         self.objects.borrow_mut().insert(name.to_owned(), content);
-        tokio::time::sleep(self.answers_after.get()).await;
-        if self.loses_answers.get() {
+        tokio::time::sleep(self.response_delay.get()).await;
+        if self.loses_responses.get() {
             return Err(self.error("write", name, "the answer was lost"));
         }
         Ok(true)

@@ -17,9 +17,9 @@ use crate::raft::{ClusterId, Config, PeerId};
 pub(crate) struct Sent {
     /// Number of envelopes sent.
     pub(crate) envelopes: Cell<usize>,
-    /// The peers that it could reach when it sent the last envelopes.
+    /// The other peers whose addresses the peer knew when it last sent envelopes.
     pub(crate) reachable: RefCell<Vec<PeerId>>,
-    /// The epoch that it last published to its store service.
+    /// The cluster and epoch that the peer last published to its store service.
     pub(crate) published: RefCell<Option<ClusterId>>,
 }
 
@@ -52,7 +52,7 @@ impl Handler<Published> for Sink {
     }
 }
 
-/// Starts the peer.
+/// Starts a peer whose messages are discarded.
 pub(crate) fn silent_peer() -> Addr<RaftPeer> {
     counted_peer().0
 }

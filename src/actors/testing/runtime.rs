@@ -1,5 +1,5 @@
-//! A container runtime that answers but runs nothing. Tests can set how long it takes to identify itself, to list, and
-//! to start a sandbox.
+//! A container runtime that answers calls but runs no containers. Tests can set how long the runtime takes to report
+//! its version, to list containers, and to start a sandbox.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -22,13 +22,13 @@ pub(crate) struct IdleRuntime {
     delay: Rc<Cell<Duration>>,
     /// How long a sandbox takes to start. With `None` it never starts.
     pub(crate) sandbox_start_delay: Option<Duration>,
-    /// The pods that it lists.
+    /// The sandboxes and containers that `list` returns.
     pub(crate) inventory: Inventory,
-    /// Whether it never reports its pods' resource usage.
+    /// If true, `usage` never returns.
     pub(crate) hides_usage: bool,
-    /// Why its pods cannot have addresses, if they cannot.
+    /// If set, `use_pod_range` fails with this message.
     pub(crate) network_problem: Option<String>,
-    /// The pods whose sandboxes it began to start.
+    /// The UIDs of the pods for which `start_sandbox` was called.
     pub(crate) started_sandboxes: Rc<RefCell<Vec<String>>>,
 }
 

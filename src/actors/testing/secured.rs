@@ -11,7 +11,7 @@ use crate::actors::protocol::messages::Submit;
 use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::{Reply, Request, Status};
 
-/// A network that has a secret and nothing else.
+/// A network that provides a cluster secret, but can neither listen nor connect.
 pub(crate) struct Secured;
 
 #[async_trait(?Send)]

@@ -4,7 +4,7 @@ use crate::actors::protocol::dial::greet;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::actors::testing::network::Wires;
 
-/// Answers every `Who` at the identity's peer address.
+/// Listens at the peer address of `identity`, and answers every `Call::Who` with `identity`.
 pub(crate) fn serve_identity(wires: &Wires, identity: Identity) {
     let network = wires.network();
     tokio::task::spawn_local(async move {

@@ -1,4 +1,4 @@
-//! A cluster's state that a test writes itself, and that a node's actors read.
+//! Helpers with which a test writes a cluster's state directly, and publishes that state to a node's actors.
 
 use std::sync::Arc;
 

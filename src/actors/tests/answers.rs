@@ -21,16 +21,16 @@ use crate::env::network::{BoxStream, Listener, Network};
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Longer than a node retries a write.
+/// The client's timeout. It is longer than the time for which a node retries a write.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Faults of the connections that a machine opened. The connections never break.
 #[derive(Default)]
 struct Faults {
-    /// It receives nothing from these addresses.
-    deaf_to: RefCell<BTreeSet<String>>,
-    /// Nothing that it sends arrives.
-    mute: Cell<bool>,
+    /// The machine receives nothing from these addresses.
+    blocked_senders: RefCell<BTreeSet<String>>,
+    /// Nothing that the machine sends arrives.
+    is_sending_blocked: Cell<bool>,
 }
 
 /// The network of a machine with faults.
@@ -66,7 +66,7 @@ impl AsyncRead for FaultyStream {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.faults.deaf_to.borrow().contains(&self.address) {
+        if self.faults.blocked_senders.borrow().contains(&self.address) {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_read(cx, buffer)
@@ -79,7 +79,7 @@ impl AsyncWrite for FaultyStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.faults.mute.get() {
+        if self.faults.is_sending_blocked.get() {
             return Poll::Pending;
         }
         Pin::new(&mut self.inner).poll_write(cx, bytes)
@@ -94,16 +94,17 @@ impl AsyncWrite for FaultyStream {
     }
 }
 
-/// A cluster of three: its leader, the entry node that a client asks, and a witness.
+/// A cluster of three nodes: the leader, the entry node that receives the client's requests, and an observer through
+/// which the test reads the state.
 struct TestCluster {
     wires: Wires,
     leader: Host,
     /// The leader's faults.
     faults: Rc<Faults>,
     entry: Host,
-    /// From now on the entry node receives nothing from the leader.
-    deafen: Box<dyn Fn()>,
-    witness: Host,
+    /// After a call of this function, the entry node receives nothing from the leader.
+    block_leader_responses: Box<dyn Fn()>,
+    observer: Host,
 }
 
 impl TestCluster {
@@ -125,19 +126,19 @@ impl TestCluster {
         let leader_index = hosts.iter().position(leads).unwrap();
         let (leader, faults, number) = hosts.remove(leader_index);
         let (entry, entry_faults, _) = hosts.remove(0);
-        let (witness, ..) = hosts.remove(0);
+        let (observer, ..) = hosts.remove(0);
         let cluster = Self {
             wires,
             leader,
             faults,
             entry,
-            deafen: Box::new(move || {
+            block_leader_responses: Box::new(move || {
                 entry_faults
-                    .deaf_to
+                    .blocked_senders
                     .borrow_mut()
                     .insert(peer_address(number));
             }),
-            witness,
+            observer,
         };
         // After this write the entry node has a connection to the leader.
         let first = json!({ "metadata": { "name": "first" } });
@@ -157,9 +158,9 @@ impl TestCluster {
         spawn_local(async move { client.post(CONFIG_MAPS, &object).await })
     }
 
-    /// All objects that were created so far, as a client of the witness sees them.
+    /// All objects that were created so far, read through the observer.
     async fn created(&self) -> Vec<Value> {
-        let client = self.witness.client(&self.wires);
+        let client = self.observer.client(&self.wires);
         let list = retry_until_ok("a list", || client.get(CONFIG_MAPS)).await;
         let mut items = list["items"].as_array().unwrap().clone();
         let name = |item: &Value| item["metadata"]["name"].as_str().unwrap().to_owned();
@@ -167,20 +168,20 @@ impl TestCluster {
         items
     }
 
-    /// A create whose answer is lost, although it has committed.
+    /// Starts a create request, and waits until it is committed. The leader's response does not reach the entry node.
     async fn create_unanswered(&self) -> JoinHandle<Result<Value, ClientError>> {
-        (self.deafen)();
+        (self.block_leader_responses)();
         let creating = self.create();
         retry_until_ok("the commit", async || match self.created().await.len() {
             1 => Ok(()),
             count => Err(count),
         })
         .await;
-        assert!(!creating.is_finished(), "the request is still unanswered");
+        assert!(!creating.is_finished(), "the request should still be waiting");
         creating
     }
 
-    /// Checks that exactly one object was created, and that the client received this one.
+    /// Checks that exactly one object was created, and that the client received that object.
     async fn assert_created_once(&self, creating: JoinHandle<Result<Value, ClientError>>) {
         let response = creating.await.unwrap().unwrap();
         let created = self.created().await;
@@ -195,7 +196,7 @@ impl TestCluster {
     }
 }
 
-/// With these seeds either the entry node or the witness becomes the next leader.
+/// Random seeds. With one seed the entry node becomes the next leader, and with the other seed the observer does.
 const SEEDS: [u64; 2] = [10, 20];
 
 #[actix::test]
@@ -228,12 +229,12 @@ async fn a_create_is_answered_if_leadership_is_transferred_before_the_response()
 }
 
 #[actix::test]
-async fn a_create_that_its_leader_could_not_commit_is_made_by_the_next() {
+async fn the_next_leader_commits_a_create_that_the_old_leader_could_not_commit() {
     tokio::time::pause();
     for seed in SEEDS {
         let cluster = TestCluster::start(seed).await;
-        (cluster.deafen)();
-        cluster.faults.mute.set(true);
+        (cluster.block_leader_responses)();
+        cluster.faults.is_sending_blocked.set(true);
         let creating = cluster.create();
         cluster.assert_created_once(creating).await;
         assert!(!cluster.leader.leads());
@@ -244,19 +245,19 @@ async fn a_create_that_its_leader_could_not_commit_is_made_by_the_next() {
 async fn a_delete_is_answered_though_its_object_is_gone_already() {
     tokio::time::pause();
     let mut cluster = TestCluster::start(30).await;
-    (cluster.deafen)();
+    (cluster.block_leader_responses)();
     let (client, path) = (cluster.client(), format!("{CONFIG_MAPS}/first"));
     let deleting = spawn_local({
         let path = path.clone();
         async move { client.delete(&path).await }
     });
-    let witness = cluster.witness.client(&cluster.wires);
-    retry_until_ok("the commit", async || match witness.get(&path).await {
+    let observer = cluster.observer.client(&cluster.wires);
+    retry_until_ok("the commit", async || match observer.get(&path).await {
         Err(error) if error.code() == Some(404) => Ok(()),
         other => Err(other),
     })
     .await;
-    assert!(!deleting.is_finished(), "the request is still unanswered");
+    assert!(!deleting.is_finished(), "the request should still be waiting");
     assert!(
         cluster
             .leader
@@ -268,7 +269,7 @@ async fn a_delete_is_answered_though_its_object_is_gone_already() {
     assert_eq!(response["status"], "Success", "{response}");
 }
 
-/// The whole text of an HTTP answer.
+/// Posts a ConfigMap, and returns the raw HTTP response with its headers.
 async fn post(wires: &Wires, api: &str, object: &Value) -> String {
     let mut stream = wires.network().connect(api).await.unwrap();
     let body = object.to_string();
@@ -284,14 +285,14 @@ async fn post(wires: &Wires, api: &str, object: &Value) -> String {
     answer
 }
 
-/// 84 of these are more than the 16 MiB of uncommitted writes that a leader accepts.
+/// The size of a large write. A leader accepts 16 MiB of uncommitted writes, so 83 large writes fit.
 const LARGE_BYTES: usize = 200_000;
 
 #[actix::test]
 async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
     tokio::time::pause();
     let cluster = TestCluster::start(40).await;
-    cluster.faults.mute.set(true);
+    cluster.faults.is_sending_blocked.set(true);
     let large = "x".repeat(LARGE_BYTES);
     let mut writes = Vec::new();
     for number in 0..100 {
@@ -303,18 +304,18 @@ async fn a_partitioned_leader_rejects_writes_beyond_its_uncommitted_limit() {
         ));
     }
     let refused_count = || writes.iter().filter(|write| write.is_finished()).count();
-    eventually("some are refused", || refused_count() > 0).await;
+    eventually("a refused write", || refused_count() > 0).await;
     assert!(
         cluster.leader.leads(),
-        "the leader has not noticed the partition yet"
+        "the leader should not have noticed the partition yet"
     );
-    assert_eq!(refused_count(), 17, "only 83 writes fit");
-    for answer in writes {
-        if !answer.is_finished() {
-            answer.abort();
+    assert_eq!(refused_count(), 17, "only 83 of 100 writes should fit");
+    for write in writes {
+        if !write.is_finished() {
+            write.abort();
             continue;
         }
-        let answer = answer.await.unwrap();
+        let answer = write.await.unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 429 "), "{head}");
         assert!(head.to_lowercase().contains("\r\nretry-after: 1"), "{head}");

@@ -1,5 +1,7 @@
-//! Tests of which cluster owns the archive, and of how a claim whose epoch never began affects running clusters, new
-//! clusters and recoveries.
+//! Tests of claims. A claim is an object in the archive (the object store) that gives one node the right to begin an
+//! epoch. That node is the claimant.
+//!
+//! The tests check which cluster owns the archive, and what happens if an epoch is claimed but never begins.
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
@@ -23,7 +25,7 @@ fn claim(bucket: &MemoryObjectStore, epoch: u64) -> Option<Value> {
     serde_json::from_slice(objects.get(&name)?).ok()
 }
 
-/// A node whose only seed is the first one.
+/// Options for a node whose only seed is n1.
 fn single_seed_options(number: u16) -> Options {
     Options {
         seeds: vec![peer_address(1)],
@@ -31,7 +33,7 @@ fn single_seed_options(number: u16) -> Options {
     }
 }
 
-/// The only seed, which can be cut off.
+/// Starts n1, the only seed, on a network where it can be cut off. `number` initialises its random numbers.
 async fn start_seed(wires: &Wires, bucket: &MemoryObjectStore, number: u64) -> Host {
     let mut env = env(wires, number);
     env.objects = Some(bucket.as_objects());
@@ -39,9 +41,9 @@ async fn start_seed(wires: &Wires, bucket: &MemoryObjectStore, number: u64) -> H
     Host::start_in(env, single_seed_options(1)).await
 }
 
-/// Starts a cluster of one seed and two other nodes. The seed restarts while it is cut off from the others, which keep
-/// running. So it finds no cluster, and claims the next epoch. Returns all hosts once the claim is written, but before
-/// the store responds.
+/// Starts a cluster of one seed and two other nodes. The seed then restarts while it is cut off from the other nodes,
+/// which keep running. The seed finds no cluster, so it claims the next epoch. Returns the other nodes and the seed
+/// after the claim is written, but before the object store has responded.
 async fn claim_while_the_cluster_runs(
     wires: &Wires,
     bucket: &MemoryObjectStore,
@@ -64,12 +66,12 @@ async fn claim_while_the_cluster_runs(
     let seed = start_seed(wires, bucket, 11).await;
     bucket.delay.set(Duration::from_secs(3));
     eventually("a claim", || claim(bucket, 1).is_some()).await;
-    assert_eq!(epoch(&seed), None, "the claim is still unanswered");
+    assert_eq!(epoch(&seed), None, "the seed should still be waiting");
     wires.cut_off.borrow_mut().clear();
     (others, seed)
 }
 
-/// Checks that the cluster continues as if nothing had been claimed: it saves its state, and it can be recovered.
+/// Checks that the cluster continues as if nothing had been claimed: snapshots are saved, and a recovery succeeds.
 async fn assert_claim_had_no_effect(
     wires: &Wires,
     bucket: &MemoryObjectStore,
@@ -95,14 +97,14 @@ async fn assert_claim_had_no_effect(
     request["confirm"] = client.post(RECOVERY, &request).await.unwrap()["confirm"].clone();
     client.post(RECOVERY, &request).await.unwrap();
     eventually("the node leads", || seed.leads()).await;
-    assert_eq!(epoch(&seed), Some(2), "epoch 1 stays claimed");
+    assert_eq!(epoch(&seed), Some(2), "epoch 1 should be skipped");
     assert_eq!(claim(bucket, 2).unwrap()["purpose"], "recovery");
     assert!(exists(&client, "after").await);
 }
 
 /// The leader connects while the claim is being written.
 #[actix::test]
-async fn a_bootstrap_that_a_leader_interrupts_blocks_nothing() {
+async fn an_interrupted_bootstrap_does_not_block_the_running_cluster() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let (others, seed) = claim_while_the_cluster_runs(&wires, &bucket).await;
@@ -116,14 +118,15 @@ async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let (others, claimant) = claim_while_the_cluster_runs(&wires, &bucket).await;
     drop(claimant);
-    // Until its death is proven, the node that made the claim may be alive elsewhere.
+    // The claimant may still be alive, so the cluster must respect the claim until it has proof of the claimant's
+    // death.
     bucket.delay.set(Duration::ZERO);
     let written = write(&others[0].client(&wires), "meanwhile").await;
     sleep(Duration::from_secs(60)).await;
     let (_, newest) = snapshots(&bucket).pop().unwrap();
     assert!(
         newest.revision < written,
-        "nothing is saved while the claim is open"
+        "nothing should be saved while the claimed epoch may begin"
     );
     let leader = others.iter().find(|host| host.leads()).unwrap();
     let problem = status(&leader.client(&wires)).await["snapshots"]["problem"].clone();
@@ -133,8 +136,8 @@ async fn a_bootstrap_whose_claimant_dies_blocks_nothing() {
     assert_claim_had_no_effect(&wires, &bucket, others, restarted).await;
 }
 
-/// The store has the claim, but responds slowly. Another node with more seeds sees the claim, and sees that the
-/// claimant has no cluster yet.
+/// The object store has stored the claim, but responds slowly. Meanwhile a second node sees the claim, and sees that
+/// the claimant has no cluster yet. The second node must wait, and must not claim the next epoch.
 #[actix::test]
 async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
     tokio::time::pause();
@@ -144,10 +147,10 @@ async fn no_node_skips_a_claim_whose_epoch_may_still_begin() {
         seeds: seeds(&[2]),
         ..options(2)
     };
-    bucket.answers_after.set(Duration::from_secs(18));
+    bucket.response_delay.set(Duration::from_secs(18));
     let claimant = start(&wires, &bucket, own_options, 2).await;
     eventually("a claim", || claim(&bucket, 0).is_some()).await;
-    bucket.answers_after.set(Duration::ZERO);
+    bucket.response_delay.set(Duration::ZERO);
     let more_seeds = Options {
         seeds: seeds(&[1, 2]),
         ..options(1)
@@ -177,7 +180,7 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     eventually("another leader", || second.leads() || third.leads()).await;
     wires.cut_off.borrow_mut().insert(peer_address(1));
     let restarted = start_seed(&wires, &bucket, 11).await;
-    // The node waits 3 s, and then for the store.
+    // The node waits for 3 s before it reads the archive. Make that read slow.
     sleep(Duration::from_secs(2)).await;
     bucket.delay.set(Duration::from_secs(10));
     sleep(Duration::from_secs(15)).await;
@@ -185,10 +188,10 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     eventually("the seed joins", || epoch(&restarted) == Some(0)).await;
     bucket.delay.set(Duration::ZERO);
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(bucket.names("generations/").len(), 1, "nothing was claimed");
+    assert_eq!(bucket.names("generations/").len(), 1, "expected no new claim");
 }
 
-/// Starts a cluster whose first node has no archive, and then kills that node.
+/// Starts a cluster whose first node has no archive. Then kills that node, so that a node with an archive leads.
 async fn cluster_with_late_archive(
     wires: &Wires,
     bucket: &MemoryObjectStore,
@@ -275,9 +278,9 @@ async fn a_cluster_claims_its_archive_and_another_cluster_cannot_save_there() {
     wait_for_event(&client, "SnapshotSaved").await;
 }
 
-/// The newest snapshot does not contain the survivor.
+/// The survivor registered after the newest snapshot, so only the archive's node list names the survivor.
 #[actix::test]
-async fn a_survivor_that_registered_late_is_asked_too() {
+async fn no_restore_begins_while_a_survivor_that_registered_late_is_alive() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let slow_snapshot_options = |number| Options {
@@ -308,29 +311,29 @@ async fn a_survivor_that_registered_late_is_asked_too() {
     eventually("the standby has the write", has_write).await;
     // The node list is written once a second at most.
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(snapshots(&bucket), before, "no snapshot has the standby");
+    assert_eq!(snapshots(&bucket), before, "no new snapshot should exist");
     let node_lists = bucket.names("rosters/");
-    assert_eq!(node_lists.len(), 1, "only the newest list is kept");
+    assert_eq!(node_lists.len(), 1, "only the newest list should be kept");
     let operations = bucket.operation_count.get();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(
         bucket.operation_count.get(),
         operations,
-        "an idle cluster does not use the store"
+        "an idle cluster should not use the object store"
     );
     drop(hosts);
     let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
-    assert!(has_write(), "the survivor still has the write");
+    assert!(has_write(), "the survivor should still have the write");
     drop(standby);
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     assert!(!exists(&hosts[0].client(&wires), "late").await);
 }
 
-/// A node that wants to claim the next epoch also asks the claimant, although the claimant is not one of its seeds.
+/// Before a node claims the next epoch, it must contact the previous claimant, even if that claimant is not a seed.
 #[actix::test]
-async fn a_claim_names_its_claimant() {
+async fn a_claim_lists_the_address_of_its_claimant() {
     tokio::time::pause();
     let (wires, other_wires, bucket) = (
         Wires::default(),

@@ -1,4 +1,5 @@
-//! Tests with a cloud that reports which machines are gone: automatic recovery, and the cases in which it must wait.
+//! Tests of automatic recovery, with a cloud that reports which machines are gone. They check when a recovery begins,
+//! and when it must wait.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,10 +15,10 @@ use crate::control::machines::PoolSize;
 use crate::env::cloud::{Cloud, CloudError, InstanceStatus, Machine, Notice, Power, Started};
 use crate::node::Options;
 
-/// Several times as long as an automatic recovery waits.
+/// How long a test waits. It is several times the delay before an automatic recovery.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A cloud that knows which machines are gone, or that fails.
+/// A cloud that holds either the ids of the machines that are gone, or an error that every query returns.
 #[derive(Clone)]
 struct FakeCloud(Rc<RefCell<Result<BTreeSet<String>, CloudError>>>);
 
@@ -75,7 +76,7 @@ impl Cloud for FakeCloud {
     }
 }
 
-/// A node with this cloud, `--auto-recover`, and an object store for its claims.
+/// Starts a node with this cloud, and with an object store in which the node can claim epochs.
 async fn start_node(
     wires: &Wires,
     cloud: &FakeCloud,
@@ -152,7 +153,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     ] {
         *cloud.0.borrow_mut() = response;
         sleep(TIMEOUT).await;
-        assert_eq!(epoch(&hosts[0]), 0, "another node may be alive");
+        assert_eq!(epoch(&hosts[0]), 0, "recovered although a node may be alive");
     }
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
@@ -160,7 +161,7 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
 }
 
 #[actix::test]
-async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
+async fn no_recovery_begins_while_an_unreachable_node_may_still_have_a_leader() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
@@ -182,13 +183,13 @@ async fn no_recovery_while_a_node_that_may_hear_a_leader_is_silent() {
     hosts.truncate(1);
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     sleep(TIMEOUT).await;
-    assert_eq!(epoch(&hosts[0]), 0, "the silent worker may hear a leader");
+    assert_eq!(epoch(&hosts[0]), 0, "the worker should block a recovery");
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3, 4]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
 }
 
 #[actix::test]
-async fn no_recovery_without_the_flag() {
+async fn no_recovery_begins_without_the_auto_recover_flag() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
@@ -248,7 +249,7 @@ async fn a_voter_that_the_cloud_reports_gone_is_replaced_before_the_timeout() {
 }
 
 #[actix::test]
-async fn remaining_node_starts_the_machines_that_the_cloud_took() {
+async fn a_surviving_node_restarts_the_machines_that_the_cloud_evicted() {
     tokio::time::pause();
     let (wires, cloud, bucket) = (
         Wires::default(),
@@ -275,14 +276,14 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
     let follower = lose_machine(&mut hosts, follower);
     assert!(!are_all_running());
     sleep(TIMEOUT).await;
-    assert!(are_all_running(), "the leader restarts the machine");
+    assert!(are_all_running(), "the leader should restart the machine");
     let leader = usize::from(hosts[1].leads());
     let leader = lose_machine(&mut hosts, leader);
     sleep(TIMEOUT / 2).await;
-    assert!(!are_all_running(), "the node first waits for a new leader");
+    assert!(!are_all_running(), "the node should first wait for a leader");
     sleep(TIMEOUT * 2).await;
-    assert!(are_all_running(), "a leaderless node restarts the machine");
-    // The machines are there again, so the cluster recovers.
+    assert!(are_all_running(), "the last node should restart the machine");
+    // The cloud has restarted the machines. Start their nodes, so that the cluster can recover.
     for number in [follower, leader] {
         let mut options = options(number);
         configure_pool(&mut options);
@@ -299,5 +300,5 @@ async fn remaining_node_starts_the_machines_that_the_cloud_took() {
         let mut events = view.range("events/kube-system/");
         events.any(|(_, event)| String::from_utf8_lossy(&event.value).contains(&message))
     };
-    eventually("an Event about what was done without a leader", has_event).await;
+    eventually("an Event about the restart of the old leader", has_event).await;
 }

@@ -53,18 +53,18 @@ async fn wait_for_nodes(client: &Client, count: usize) -> Vec<String> {
 }
 
 async fn write(client: &Client, name: &str) {
-    let object = &config_map(object);
+    let object = &config_map(name);
     retry_until_ok("a write", || client.post(CONFIG_MAPS, object)).await;
 }
 
 /// Waits for the next event of a watch that is not a bookmark.
 async fn next_event(lines: &mut crate::cli::client::Lines) -> Value {
     let event = lines.next(Duration::from_secs(30)).await;
-    event.unwrap().expect("the watch is still open")
+    event.unwrap().expect("the watch should still be open")
 }
 
 #[actix::test]
-async fn three_seeds_form_a_cluster_that_any_of_them_serves() {
+async fn three_seeds_form_a_cluster_and_each_seed_serves_the_api() {
     tokio::time::pause();
     let wires = Wires::default();
     let hosts = start_three(&wires).await;
@@ -90,7 +90,7 @@ async fn three_seeds_form_a_cluster_that_any_of_them_serves() {
 }
 
 #[actix::test]
-async fn a_cluster_survives_its_leader_and_admits_its_next_incarnation() {
+async fn a_cluster_survives_the_loss_of_its_leader_and_admits_the_restarted_node() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut hosts = start_three(&wires).await;
@@ -147,7 +147,7 @@ async fn a_leader_hands_over_before_its_process_ends() {
     drop(old_leader);
     write(&hosts[0].client(&wires), "after").await;
     sleep(Duration::from_secs(3)).await;
-    assert_eq!(pre_vote_count(&hosts), before, "no node began an election");
+    assert_eq!(pre_vote_count(&hosts), before, "expected no election");
 }
 
 #[actix::test]
@@ -162,7 +162,7 @@ async fn a_node_without_a_replica_serves_the_api_too() {
     assert_eq!(wait_for_nodes(&client, 4).await, ["n1", "n2", "n3", "n4"]);
     assert!(
         fourth.node.cluster_view.borrow().is_none(),
-        "n4 has no replica"
+        "n4 should have no replica"
     );
     write(&client, "through-the-gate").await;
 }
@@ -188,7 +188,7 @@ async fn a_living_node_whose_object_was_deleted_registers_again() {
     assert_ne!(uid(&before), uid(&recreated));
 }
 
-/// The incarnation that holds a node's name.
+/// The id of the process (the incarnation) that is registered under this node name.
 async fn holder(client: &Client, name: &str) -> String {
     let path = format!("/api/v1/nodes/{name}");
     let node = retry_until_ok("the Node", || client.get(&path)).await;
@@ -198,7 +198,7 @@ async fn holder(client: &Client, name: &str) -> String {
 
 fn members(host: &Host) -> Vec<PeerId> {
     let known = host.node.cluster_view.borrow();
-    let known = known.as_ref().expect("the node is a member");
+    let known = known.as_ref().expect("the node should be a member");
     known
         .soft_state
         .configuration
@@ -238,14 +238,14 @@ async fn a_cluster_forms_although_the_bootstrapping_seed_dies() {
     eventually("a leader", || two.leads() || three.leads()).await;
     let one = Host::start(&wires, options(1), 1).await;
     let id = one.node.id;
-    eventually("the founder's next incarnation is a member", || {
+    eventually("the restarted seed is a member", || {
         members(&two).contains(&id)
     })
     .await;
 }
 
 #[actix::test]
-async fn clones_of_one_machine_do_not_prove_each_other_dead() {
+async fn nodes_with_the_same_machine_id_all_stay_members() {
     tokio::time::pause();
     let wires = Wires::default();
     let mut hosts = Vec::new();
@@ -262,7 +262,7 @@ async fn clones_of_one_machine_do_not_prove_each_other_dead() {
     assert_eq!(before.len(), 3);
 }
 
-/// Waits until exactly this process has the node's name.
+/// Waits until the process with the id `expected` is registered under the node name.
 async fn wait_for_holder(client: &Client, node: &str, expected: &str) {
     let is_holder = async || match holder(client, node).await {
         holder if holder == expected => Ok(()),
@@ -280,7 +280,7 @@ fn same_name_options() -> (Options, Options) {
     (first, second)
 }
 
-/// The second process was given the name by mistake, while the first one's pods run.
+/// A second process is started with the same node name by mistake, while the pods of the first process are running.
 #[actix::test]
 async fn a_second_process_on_a_machine_does_not_displace_the_first() {
     tokio::time::pause();
@@ -300,7 +300,7 @@ async fn a_second_process_on_a_machine_does_not_displace_the_first() {
     wait_for_holder(&client, "n4", &second.node.id.to_string()).await;
 }
 
-/// The process was suspended, and counted as dead.
+/// The first process is unreachable, as if it were suspended. The cluster treats it as dead, and gives its name away.
 #[actix::test]
 async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     tokio::time::pause();
@@ -317,7 +317,7 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     let second = Host::start(&wires, second, 5).await;
     let expected = second.node.id.to_string();
     wait_for_holder(&client, "n4", &expected).await;
-    assert_eq!(*first.node.ended.borrow(), None, "it is still cut off");
+    assert_eq!(*first.node.ended.borrow(), None, "should still be running");
     wires.cut_off.borrow_mut().remove(&address);
     eventually("the first process ends", || {
         first.node.ended.borrow().is_some()
@@ -334,28 +334,29 @@ async fn a_superseded_process_ends_and_does_not_take_its_name_back() {
     assert_eq!(*second.node.ended.borrow(), None);
 }
 
-/// The restored state names the previous process, which is dead. The new process has its address.
+/// The restored Node names the previous process, which is dead. The new process listens at the same address.
 #[actix::test]
-async fn a_living_process_gets_its_name_from_a_store_that_is_older() {
+async fn a_running_process_keeps_its_node_name_after_a_restore() {
     assert_keeps_its_name(options(4)).await;
 }
 
-/// Like the test above, if the new process has another address.
+/// Like the previous test, but the new process has another address.
 #[actix::test]
-async fn a_living_process_that_moved_gets_its_name_from_a_store_that_is_older() {
+async fn a_process_at_a_new_address_keeps_its_node_name_after_a_restore() {
     let (_, moved) = same_name_options();
     assert_keeps_its_name(moved).await;
 }
 
-/// Like the test above, on another machine.
+/// Like the previous test, but the new process runs on another machine.
 #[actix::test]
-async fn a_living_machine_gets_its_name_from_a_store_that_is_older() {
+async fn a_process_on_a_new_machine_keeps_its_node_name_after_a_restore() {
     let (_, mut replaced) = same_name_options();
     replaced.machine_id = options(5).machine_id;
     assert_keeps_its_name(replaced).await;
 }
 
-/// A worker's process replaces an earlier one of the same name after the last snapshot, and outlives its cluster.
+/// After the last snapshot, a new worker process replaces an earlier process of the same name. Then the cluster is lost
+/// and restored from that snapshot. Checks that the new process gets the node name again.
 async fn assert_keeps_its_name(mut worker: Options) {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
@@ -386,11 +387,11 @@ async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
     tokio::time::pause();
     let wires = Wires::default();
     let hosts = start_three(&wires).await;
-    let mut rightful = options(4);
-    rightful.may_vote = false;
-    let mut usurper = options(5);
-    (usurper.name, usurper.may_vote) = (rightful.name.clone(), false);
-    let rightful = Host::start(&wires, rightful, 4).await;
+    let mut owner = options(4);
+    owner.may_vote = false;
+    let mut rival = options(5);
+    (rival.name, rival.may_vote) = (owner.name.clone(), false);
+    let owner = Host::start(&wires, owner, 4).await;
     let client = hosts[0].client(&wires);
     let ready = async || {
         let node = client
@@ -401,17 +402,18 @@ async fn a_living_worker_keeps_its_name_and_a_dead_one_frees_it() {
         ready.then_some(()).ok_or_else(|| "not ready".to_owned())
     };
     retry_until_ok("n4, ready", ready).await;
-    let usurper = Host::start(&wires, usurper, 5).await;
+    let rival = Host::start(&wires, rival, 5).await;
     for _ in 0..30 {
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(holder(&client, "n4").await, rightful.node.id.to_string());
+        assert_eq!(holder(&client, "n4").await, owner.node.id.to_string());
     }
-    drop(rightful);
-    let expected = usurper.node.id.to_string();
+    drop(owner);
+    let expected = rival.node.id.to_string();
     wait_for_holder(&client, "n4", &expected).await;
 }
 
-/// The last status from the session with the node's earlier process may arrive late, and any client may write Nodes.
+/// A running node can be marked `Unknown` by mistake: a status update about its previous process may arrive late, or
+/// a client may write the Node.
 #[actix::test]
 async fn a_node_wrongly_marked_silent_becomes_ready_again() {
     tokio::time::pause();

@@ -1,4 +1,4 @@
-//! Tests that whole nodes get certificates for their own pods, and for no others.
+//! Tests that a node gets certificates for its own pods, but not for the pods of other nodes.
 
 use kagero_trust::{PodKey, certificate_pem};
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ fn spec(node: &str) -> Value {
     json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}], "volumes": [volume]})
 }
 
-/// Waits until a list has the wanted number of items for which `predicate` is true.
+/// Waits until the list at `path` has exactly `count` items, and all items match `predicate`.
 async fn wait_for_items(
     client: &Client,
     path: &str,
@@ -41,7 +41,7 @@ async fn wait_for_items(
 }
 
 async fn answer_request(client: &Client, request: &Value, kind: &str, mut status: Value) {
-    status["conditions"] = json!([{"type": kind, "status": "True", "reason": "Policy", "message": "as I please",
+    status["conditions"] = json!([{"type": kind, "status": "True", "reason": "Policy", "message": "test message",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
     let path = format!(
         "{REQUESTS}/{}/status",
@@ -51,7 +51,7 @@ async fn answer_request(client: &Client, request: &Value, kind: &str, mut status
     client.patch(&path, Patch::Merge, &body).await.unwrap();
 }
 
-/// Whether a pod's container waits with this text in its message.
+/// Whether the pod's first container is waiting, with a message that contains `text`.
 fn is_waiting_with(pod: &Value, text: &str) -> bool {
     let state = &pod["status"]["containerStatuses"][0]["state"];
     state["waiting"]["message"]
@@ -83,7 +83,7 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
 
         answer_request(&client, request, "Denied", json!({})).await;
         wait_for_items(&client, PODS, 1, |pod| {
-            is_waiting_with(pod, "Denied (Policy): as I please")
+            is_waiting_with(pod, "Denied (Policy): test message")
         })
         .await;
         let path = format!(
@@ -96,7 +96,7 @@ async fn a_deployments_pod_waits_for_its_signer_on_a_member_and_on_a_worker() {
         })
         .await[0];
 
-        // The stub serves as the certificate, because both contain the public key.
+        // Use the PKCS #10 request as a fake certificate. This works because the request also contains the public key.
         let stub = request["spec"]["stubPKCS10Request"].clone();
         let der: k8s_openapi::ByteString = serde_json::from_value(stub).unwrap();
         let status = json!({"certificateChain": certificate_pem(&der.0), "beginRefreshAt": "2100-01-01T00:00:00Z"});
@@ -130,7 +130,7 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
     for (what, speaker, pod, source, stub, expected) in [
         ("another node's pod", worker(), &pods[1], id, &stub[..], 404),
         (
-            "a source that its pod lacks",
+            "a source that the pod does not have",
             worker(),
             &pods[0],
             id ^ 1,
@@ -138,7 +138,7 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
             404,
         ),
         (
-            "another process with its name",
+            "another process with the same node name",
             worker_process(2),
             &pods[0],
             id,
@@ -146,7 +146,7 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
             404,
         ),
         (
-            "no proof of the key",
+            "a damaged PKCS #10 request",
             worker(),
             &pods[0],
             id,

@@ -71,7 +71,7 @@ impl Cloud for FakeCloud {
     }
 }
 
-/// The first node is the cluster's only voter. The second one is larger, and belongs to the pool.
+/// Starts node 1 or node 2. Node 1 is the cluster's only voter. Node 2 has more CPU, and belongs to the pool.
 async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
     let mut env = env(wires, number.into());
     (env.cloud, env.clock) = (cloud.clone(), cloud.clone());
@@ -92,7 +92,7 @@ async fn start(wires: &Wires, cloud: &Rc<FakeCloud>, number: u16) -> Host {
 }
 
 #[actix::test]
-async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_meanwhile() {
+async fn a_machine_starts_for_a_pending_pod_stops_when_idle_and_its_cost_is_counted() {
     tokio::time::pause();
     let wires = Wires::default();
     let cloud = Rc::new(FakeCloud {
@@ -102,17 +102,17 @@ async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_m
     let leader = start(&wires, &cloud, 1).await;
     let client = leader.client(&wires);
     sleep(IDLE_TIMEOUT).await;
-    assert_eq!(cloud.power.get(), Power::Off, "no pod waits");
+    assert_eq!(cloud.power.get(), Power::Off, "should be off without a pod");
 
     let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "1500m"}}});
     let pod = json!({"metadata": {"name": "large"}, "spec": {"containers": [container]}});
     retry_until_ok("a pod", async || client.post(PODS, &pod).await).await;
-    eventually("a start", || cloud.power.get() == Power::On).await;
+    eventually("the machine starts", || cloud.power.get() == Power::On).await;
     let (began, _second) = (cloud.now(), start(&wires, &cloud, 2).await);
     sleep(IDLE_TIMEOUT * 2).await;
     let pod = client.get(&format!("{PODS}/large")).await.unwrap();
     assert_eq!(pod["spec"]["nodeName"], "n2");
-    assert_eq!(cloud.power.get(), Power::On, "the machine has a pod");
+    assert_eq!(cloud.power.get(), Power::On, "should be on while a pod runs");
 
     let force_delete_path = format!("{PODS}/large?gracePeriodSeconds=0");
     client.delete(&force_delete_path).await.unwrap();
@@ -120,10 +120,10 @@ async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_m
     assert_eq!(
         cloud.power.get(),
         Power::On,
-        "the idle timeout has not passed"
+        "the machine should be on until the idle timeout has passed"
     );
     sleep(Duration::from_secs(45)).await;
-    eventually("a stop", || cloud.power.get() == Power::Off).await;
+    eventually("the machine stops", || cloud.power.get() == Power::Off).await;
 
     let hours = cloud.now().abs_diff(began).as_secs_f64() / 3_600.0;
     sleep(IDLE_TIMEOUT).await;
@@ -136,7 +136,7 @@ async fn a_waiting_pod_starts_a_machine_that_is_stopped_when_idle_and_paid_for_m
         let name = format!("kagero_machines_month_{name} ");
         let value = metrics.lines().find_map(|line| line.strip_prefix(&name));
         let value: f64 = value.unwrap().parse().unwrap();
-        // The cloud is polled every 30 s, so the start and the end of the billed time may each be off by that much.
+        // The cloud is polled every 30 s, so the start and the end of the billed time may each be wrong by 30 s.
         assert!(
             (value - expected).abs() <= expected / 5.0,
             "{name}{value}, not {expected}"

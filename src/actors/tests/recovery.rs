@@ -1,4 +1,7 @@
-//! Tests of the permanent loss of a majority: when a recovery succeeds, when it is refused, and what it preserves.
+//! Tests of recovery after a majority of the voters is lost: when it succeeds, when it is refused, and what it keeps.
+//!
+//! A recovery begins a new epoch from the log of one survivor, the winner. First, each survivor promises to leave the
+//! old epoch. The node that runs the recovery is the coordinator.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +51,7 @@ async fn start_three(wires: &Wires) -> Vec<Host> {
     hosts
 }
 
-/// A cluster of which only n1 is left, after n1 has noticed that there is no leader.
+/// Starts a cluster and kills all nodes except n1. Returns n1 after it has noticed that there is no leader.
 async fn start_lone_survivor(wires: &Wires) -> Host {
     let mut hosts = start_three(wires).await;
     hosts.truncate(1);
@@ -118,11 +121,11 @@ async fn wait_for_members(client: &Client, wanted: &[&str]) {
 }
 
 #[actix::test]
-async fn the_last_survivor_recovers_and_grows_again() {
+async fn the_last_survivor_recovers_the_cluster_and_new_nodes_join() {
     tokio::time::pause();
     let wires = Wires::default();
-    // Keep the node that was the leader. The next epoch remembers its proposal ids from this epoch, and must not
-    // confuse new proposals with them.
+    // Keep the node that was the leader. The next epoch remembers the ids of this node's old proposals, and must not
+    // confuse new proposals with the old ones.
     let mut hosts = start_three(&wires).await;
     let leader = hosts.iter().position(Host::leads).unwrap();
     let survivor = hosts.swap_remove(leader);
@@ -164,10 +167,10 @@ async fn the_last_survivor_recovers_and_grows_again() {
     assert_eq!(
         *survivor.node.ended.borrow(),
         None,
-        "the winner keeps running"
+        "the winner should keep running"
     );
 
-    // Two new nodes find the new epoch through the seeds, and complete it.
+    // Two new nodes find the new epoch through the seeds, and become voters.
     let number = |at: usize| u16::try_from(dead[at]).unwrap();
     let two = Host::start(&wires, options(number(0)), 22).await;
     let _three = Host::start(&wires, options(number(1)), 33).await;
@@ -182,7 +185,7 @@ async fn the_last_survivor_recovers_and_grows_again() {
 }
 
 #[actix::test]
-async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
+async fn a_silent_member_blocks_recovery_but_a_restarted_member_does_not() {
     tokio::time::pause();
     let wires = Wires::default();
     let n1 = start_lone_survivor(&wires).await;
@@ -199,21 +202,21 @@ async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
     let refused = recover(&client, json!({"dead": ["n3", "n4"]})).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("no member is called n4"), "{refused}");
-    // A node without a replica recovers nothing.
+    // A node without a replica cannot run a recovery.
     let refused = recover(&two.client(&wires), json!({"dead": ["n3"]})).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("holds no replica"), "{refused}");
 
     let plan = recover(&client, json!({"dead": ["n3"]})).await.unwrap();
     let superseded = format!("superseded by incarnation {}", two.node.id);
-    let instance_status = |name: &str| {
+    let proof_of_death = |name: &str| {
         let members = plan["record"]["members"].as_array().unwrap();
         let member = members.iter().find(|member| member["name"] == name);
         member.unwrap()["dead"].clone()
     };
-    assert_eq!(instance_status("n1"), "");
-    assert_eq!(instance_status("n2"), superseded);
-    assert_eq!(instance_status("n3"), "the operator's word");
+    assert_eq!(proof_of_death("n1"), "");
+    assert_eq!(proof_of_death("n2"), superseded);
+    assert_eq!(proof_of_death("n3"), "the operator's word");
     // Asking for a plan changes nothing, and neither does a wrong token.
     let wrong = json!({"dead": ["n3"], "confirm": "something"});
     let refused = recover(&client, wrong).await.unwrap_err().to_string();
@@ -230,8 +233,8 @@ async fn a_silent_member_blocks_recovery_and_a_restarted_one_does_not() {
         0
     );
     recover_without(&client, &["n3"]).await;
-    // Two voters survive no more losses than one, so the new node stays a learner until there is a third.
-    members(&client, &["n1 leader", "n2 learner"]).await;
+    // Two voters tolerate no more failures than one voter. So the new node stays a learner until a third node joins.
+    wait_for_members(&client, &["n1 leader", "n2 learner"]).await;
 }
 
 /// Asks a node over the peer protocol.
@@ -269,7 +272,7 @@ async fn open_session(wires: &Wires, n1: &Host) -> (Connection, ClusterId) {
     (connection, cluster)
 }
 
-/// The promise that epoch 1 begins with this winner's log.
+/// A call that asks a node to promise that epoch 1 begins with the log of `winner`.
 fn promise(cluster: ClusterId, winner: PeerId) -> Call {
     Call::Promise(MakePromise {
         cluster: cluster.id,
@@ -278,7 +281,7 @@ fn promise(cluster: ClusterId, winner: PeerId) -> Call {
     })
 }
 
-/// The voters were replaced by machines that n1 does not know, but their leader still has a session with n1.
+/// The voters were replaced by machines that n1 does not know. The leader of those voters still has a session with n1.
 #[actix::test]
 async fn a_node_with_a_leader_session_refuses_recovery() {
     tokio::time::pause();
@@ -295,13 +298,13 @@ async fn a_node_with_a_leader_session_refuses_recovery() {
         sleep(Duration::from_secs(2)).await;
         send(ToNode::Poll);
     }
-    // A leader that sends nothing any more may be gone.
+    // The leader has stopped sending, so it may be gone. Now a recovery is allowed.
     sleep(Duration::from_secs(5)).await;
     recover(&client, dead).await.unwrap();
 }
 
-/// The node that was declared dead was alive, and the recovery stopped after the promises. Only exiting releases this
-/// node from its promise.
+/// A node that was declared dead was in fact alive, and the recovery stopped after the promises. So the promised epoch
+/// never begins. The only way for n1 to be released from its promise is to exit.
 #[actix::test]
 async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
     tokio::time::pause();
@@ -316,7 +319,7 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
             "{promised:?}"
         );
         sleep(Duration::from_secs(60)).await;
-        assert_eq!(*n1.node.ended.borrow(), None, "no leader has contacted n1");
+        assert_eq!(*n1.node.ended.borrow(), None, "n1 should still be running");
         let mut opened = None;
         if opens_again {
             opened = Some(open_session(&wires, &n1).await);
@@ -330,7 +333,7 @@ async fn a_node_that_promised_a_void_epoch_exits_when_its_leader_returns() {
     }
 }
 
-/// A coordinator's last message may arrive long after the promises.
+/// The coordinator's `Begin` call may arrive long after the promises, when the node has a leader again.
 #[actix::test]
 async fn no_epoch_begins_on_a_node_that_has_a_leader() {
     tokio::time::pause();
@@ -365,7 +368,7 @@ async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
     let mut four = options(4);
     four.may_vote = false;
     let _four = Host::start(&wires, four, 4).await;
-    retry_until_ok("a witness", async || {
+    retry_until_ok("n4 reports a leader", async || {
         let report = ask(&wires, 4, Call::GetRecoveryReport).await;
         let summary = match &report {
             Some(Answer::Testified(four)) => four.summary.as_ref(),
@@ -377,7 +380,7 @@ async fn a_node_without_a_vote_reports_the_leader_of_its_session() {
     .await;
 }
 
-/// A fake survivor that takes the given numbers of seconds to promise and to begin.
+/// Starts a fake survivor that answers `Promise` after `promise_seconds`, and `Begin` after `begin_seconds`.
 async fn start_slow_winner(
     wires: &Wires,
     report: RecoveryReport,
@@ -412,7 +415,7 @@ async fn start_slow_winner(
 }
 
 #[actix::test]
-async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
+async fn a_recovery_waits_for_a_slow_winner_and_reports_a_timeout() {
     tokio::time::pause();
     let cases = [
         ((3, 3), None),
@@ -430,7 +433,7 @@ async fn a_winner_is_given_time_and_one_that_does_not_answer_may_have_begun() {
         hosts.truncate(1);
         wait_until_leaderless(&hosts[0]).await;
         let summary = report.summary.as_mut().unwrap();
-        // It has promised before, so the two nodes do not form a majority.
+        // Pretend that n2 has promised in an earlier recovery. Then n1 and n2 do not form a majority.
         (summary.hears_leader, summary.frozen, summary.promised) = (false, true, 1);
         summary.position.index += 1_000;
         start_slow_winner(&wires, report, delay).await;
@@ -470,7 +473,7 @@ async fn a_living_majority_is_not_recovered() {
     assert!(refused.contains("nothing to recover"), "{refused}");
 }
 
-/// Two of five members survive, and the one that is asked is not the one whose log wins.
+/// Two of the three voters are lost. The coordinator is n5, but the winner is n1.
 #[actix::test]
 async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     tokio::time::pause();
@@ -491,7 +494,7 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     .await;
     write(&hosts[0].client(&wires), "later").await;
     sleep(Duration::from_secs(2)).await;
-    // The voters were n1 to n3. Of them n1 survives, and so do the standbys n4 and n5.
+    // The voters were n1 to n3. Kill n2 and n3. The voter n1 and the standbys n4 and n5 survive.
     hosts.drain(1..3);
     wait_until_leaderless(&hosts[0]).await;
     wait_until_leaderless(&hosts[2]).await;
@@ -504,32 +507,32 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     );
 
     let recovered = recover_without(&client, &["n2", "n3"]).await;
-    assert_eq!(recovered["record"]["winner"], "n1", "a voter wins a tie");
+    assert_eq!(recovered["record"]["winner"], "n1", "a voter should win a tie");
     assert_eq!(recovered["record"]["coordinator"], "n5");
     write(&client, "after").await;
     wait_for_voters(&client, 3).await;
     // The recovered store still shows dead nodes as ready, so they are added as members and then removed again.
-    members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
+    wait_for_members(&client, &["n1 leader", "n4 voter", "n5 voter"]).await;
     for host in &hosts {
-        eventually("everybody is in the new epoch", || {
+        eventually("the node is in the new epoch", || {
             let known = host.node.cluster_view.borrow();
             known.as_ref().is_some_and(|known| {
                 known.soft_state.cluster.epoch == 1 && known.view.revision() > EPOCH_1_REVISION
             })
         })
         .await;
-        assert_eq!(*host.node.ended.borrow(), None, "the node keeps running");
+        assert_eq!(*host.node.ended.borrow(), None, "the node should keep running");
         let list = host.client(&wires).get(CONFIG_MAPS).await.unwrap();
         assert_eq!(list["items"].as_array().unwrap().len(), 3);
     }
-    // The second loss is that of a minority, so the cluster continues as usual.
+    // Now only one of three voters is lost, so the cluster continues without a recovery.
     let leader = hosts.iter().position(Host::leads).unwrap();
     drop(hosts.remove(leader));
     eventually("another leader", || hosts.iter().any(Host::leads)).await;
     write(&hosts[0].client(&wires), "last").await;
 }
 
-/// The winner dies at once. The survivors still have the previous epoch, and recover into the epoch after the winner's.
+/// The winner of a first recovery dies soon afterwards. The last survivor then runs a second recovery, into epoch 2.
 #[actix::test]
 async fn an_epoch_whose_winner_dies_at_once_is_skipped() {
     tokio::time::pause();

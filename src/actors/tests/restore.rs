@@ -1,4 +1,5 @@
-//! Tests of the loss of all nodes: what is restored from the archive, when a start is refused, and what manifests add.
+//! Tests of a restart after all nodes were lost: which state is restored from the archive (the object store), when a
+//! restore is refused, and how manifests are applied.
 
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep};
@@ -40,7 +41,7 @@ pub(super) async fn start(
     Host::start_in(env, options).await
 }
 
-/// Three seeds with an archive, which may or may not form a cluster.
+/// Starts three seeds with an archive. Does not wait for the seeds to form a cluster.
 pub(super) async fn start_seeds(wires: &Wires, bucket: &MemoryObjectStore, seed: u64) -> Vec<Host> {
     let mut hosts = Vec::new();
     for number in 1..=3 {
@@ -156,7 +157,7 @@ async fn after_a_total_loss_the_newest_snapshot_is_restored() {
     assert_eq!(bucket.names("generations/").len(), 2);
 }
 
-/// The first cluster dies before anything was saved. The next one begins a later epoch nevertheless.
+/// The first cluster dies before any snapshot was saved. The second cluster still begins a later epoch.
 #[actix::test]
 async fn without_a_snapshot_everything_is_lost_and_the_loss_is_reported() {
     tokio::time::pause();
@@ -224,7 +225,7 @@ async fn only_changed_states_are_saved_and_old_snapshots_are_pruned() {
     assert_eq!(
         bucket.operation_count.get(),
         operations,
-        "an idle cluster does not use the store"
+        "an idle cluster should not use the object store"
     );
     assert_eq!(epoch(&hosts[0]), Some(0));
 }
@@ -248,7 +249,7 @@ async fn a_failed_deletion_does_not_cause_another_snapshot() {
     assert_eq!(
         bucket.operation_count.get(),
         operations,
-        "nothing has changed"
+        "an idle cluster should not use the object store"
     );
 }
 
@@ -318,7 +319,8 @@ async fn no_cluster_forms_while_the_archive_cannot_be_read() {
     assert!(exists(&hosts[0].client(&wires), "kept").await);
 }
 
-/// Nodes with other seeds, on another network, use the same archive. They cannot know whether the first cluster is dead.
+/// A node with other seeds, on another network, uses the same archive. It cannot know whether the first cluster is
+/// dead.
 #[actix::test]
 async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     tokio::time::pause();
@@ -342,7 +344,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     assert_eq!(bucket.names("generations/").len(), 1);
     drop(other);
 
-    // `--init` overrides this. From then on the first cluster saves nothing, so that the two states do not mix.
+    // `--init` forces the restore. From then on the first cluster saves nothing, so that the two states do not mix.
     let other = start(&other_wires, &bucket, standalone_options(true), 99).await;
     eventually("the node leads", || other.leads()).await;
     assert_eq!(epoch(&other), Some(1));
@@ -356,7 +358,7 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     assert_eq!(saved.last().unwrap().1.epoch, 1);
     let first = saved.iter().filter(|(_, header)| header.epoch == 0);
     let late = first.filter(|(_, header)| header.revision >= written);
-    assert_eq!(late.count(), 0, "the first cluster saves nothing any more");
+    assert_eq!(late.count(), 0, "the first cluster should have stopped saving");
     let request = json!({"dead": ["n2", "n3"]});
     let mut hosts = hosts;
     hosts.truncate(1);
@@ -375,9 +377,9 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     );
 }
 
-/// While its cluster is still running, a node with `--init` does not restore a state that may be outdated.
+/// While the archive's cluster is running, even a node with `--init` does not restore, because the snapshot may be old.
 #[actix::test]
-async fn no_restore_beside_a_living_cluster() {
+async fn no_restore_begins_while_the_cluster_is_running() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = start_three(&wires, &bucket, 0).await;
@@ -390,10 +392,10 @@ async fn no_restore_beside_a_living_cluster() {
     sleep(Duration::from_secs(60)).await;
     assert_eq!(epoch(&other), None);
     assert!(hosts.iter().all(|host| epoch(host) == Some(0)));
-    assert_eq!(bucket.names("generations/").len(), 1, "nothing was claimed");
+    assert_eq!(bucket.names("generations/").len(), 1, "expected no new claim");
 }
 
-/// All seeds are lost, and a standby that is not a seed holds a later state than the archive.
+/// All seeds are lost. A standby that is not a seed survives, and its state may be newer than the archive's state.
 #[actix::test]
 async fn empty_seeds_wait_for_the_operator_if_there_is_a_survivor() {
     tokio::time::pause();
@@ -407,13 +409,13 @@ async fn empty_seeds_wait_for_the_operator_if_there_is_a_survivor() {
         known.is_some_and(|known| known.view.revision() >= written)
     };
     eventually("the standby has the write", has_write).await;
-    // Wait until its registration is saved too.
+    // Wait until the standby's registration is saved too.
     sleep(Duration::from_secs(60)).await;
     drop(hosts);
     let hosts = start_seeds(&wires, &bucket, 100).await;
     sleep(Duration::from_secs(60)).await;
     assert!(hosts.iter().all(|host| epoch(host).is_none()));
-    assert!(has_write(), "the survivor still has the write");
+    assert!(has_write(), "the survivor should still have the write");
     drop(standby);
     eventually("a leader", || hosts.iter().any(Host::leads)).await;
     assert!(exists(&hosts[0].client(&wires), "kept").await);
@@ -559,7 +561,7 @@ async fn manifests_are_applied_once_after_each_bootstrap() {
 
 /// Only one node has manifests, and it becomes leader later.
 #[actix::test]
-async fn manifests_are_not_applied_late() {
+async fn a_later_leader_does_not_apply_its_manifests() {
     tokio::time::pause();
     let (wires, bucket) = (Wires::default(), MemoryObjectStore::default());
     let hosts = start_three(&wires, &bucket, 0).await;
@@ -572,7 +574,7 @@ async fn manifests_are_not_applied_late() {
     let with_manifests = start(&wires, &bucket, with_manifests, 4).await;
     wait_for_voters(&client, 3).await;
     eventually("a standby", || epoch(&with_manifests) == Some(0)).await;
-    // It is the only node without a termination notice.
+    // Give all other nodes a termination notice, so that n4 becomes the leader.
     for name in ["n1", "n2", "n3"] {
         let notice = json!({ "node": name, "inMs": 600_000 });
         let path = "/kagero/v1/evictions";

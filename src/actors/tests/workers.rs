@@ -1,4 +1,5 @@
-//! Tests of workers, which run pods without the cluster's secret. An attacker who controls one gets only its pods' data.
+//! Tests of workers, which are nodes that run pods without the cluster's secret. An attacker who controls a worker must
+//! get only the data of that worker's pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -49,7 +50,7 @@ pub(super) fn worker() -> Speaker {
     worker_process(1)
 }
 
-/// The identity in the certificate of the worker's process with this number.
+/// The certified identity of a process of the worker n4. Each `number` gives a different process, with its own key.
 pub(super) fn worker_process(number: u8) -> Speaker {
     let wish = JoinRequest {
         node: "n4".to_owned(),
@@ -68,7 +69,7 @@ pub(super) fn worker_process(number: u8) -> Speaker {
     ))
 }
 
-/// A member that is a cluster of its own, and a worker.
+/// Starts a cluster that has one member (n1) and one worker (n4).
 pub(super) async fn member_and_worker(wires: &Wires) -> (Host, Host) {
     let start = async |number: u16, speaker: Speaker| {
         let mut node_env = env(wires, number.into());
@@ -100,7 +101,7 @@ pub(super) async fn wait_for_worker_node(client: &Client) -> Value {
     .await
 }
 
-/// A pod on a node. Both have the same ServiceAccount.
+/// Creates a pod on a node. All these pods use the same ServiceAccount.
 async fn create_pod(client: &Client, name: &str, node: &str) -> PodName {
     let pod = json!({
         "metadata": {"name": name},
@@ -140,12 +141,12 @@ fn variant(value: &impl serde::Serialize) -> String {
     }
 }
 
-fn certificate_of(pod: PodName) -> Call {
+fn pod_certificate_call(pod: PodName) -> Call {
     let (source, stub) = (0, bytes::Bytes::new());
     Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }))
 }
 
-/// Every call, and what a worker gets for it: 0 for an answer, or an error's code.
+/// One example of every call, with the status code that a worker should get. The code 0 means success.
 fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
     let cluster = ClusterId { id: 1, epoch: 1 };
     let certificate = |node: &str| {
@@ -191,7 +192,7 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
         (certificate("n4"), 0),
         (certificate("n1"), 403),
         (join(1), 403),
-        (certificate_of(others_pod.clone()), 404),
+        (pod_certificate_call(others_pod.clone()), 404),
         (Call::GetTokens(others_pod), 404),
         (
             Call::Form {
@@ -218,7 +219,7 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
     ]
 }
 
-/// Every frame except calls, and whether a worker gets an answer to it.
+/// One example of every frame except `Call`, and whether a worker should get an answer to that frame.
 fn frames() -> Vec<(FromDialler, bool)> {
     let log = OpenLog {
         node: "n1".to_owned(),
@@ -259,7 +260,7 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
     let node = wait_for_worker_node(&client).await;
     assert_eq!(
         node["metadata"]["labels"]["pool"], "spot",
-        "the label comes from the token"
+        "the label should come from the join token"
     );
     let (own, other) = (
         create_pod(&client, "own", "n4").await,
@@ -272,7 +273,7 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
     assert_eq!(tokens.len(), 1);
     let calls = calls(other);
     let tried: BTreeSet<_> = calls.iter().map(|(call, _)| variant(call)).collect();
-    assert_eq!(tried, variants::<Call>(), "every call is tried");
+    assert_eq!(tried, variants::<Call>(), "every call should be tested");
     for (call, expected) in calls {
         let answer = ask(&*thief, call.clone()).await;
         let code = answer.as_ref().map_or_else(|status| status.code, |_| 0);
@@ -284,14 +285,14 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
     let frames = frames();
     let tried = frames.iter().map(|(frame, _)| variant(frame));
     let tried: BTreeSet<_> = tried.chain(["Call".to_owned()]).collect();
-    assert_eq!(tried, variants::<FromDialler>(), "every frame is tried");
+    assert_eq!(tried, variants::<FromDialler>(), "every frame should be tested");
     for (frame, expected) in frames {
         let connection = dial(&*thief, &peer_address(1), None).await.unwrap();
         assert_eq!(is_answered(connection, &frame).await, expected, "{frame:?}");
     }
 }
 
-/// An attacker has the token, which allows the worker's name, and claims to be the worker's machine.
+/// An attacker has the join token that allows the worker's name, and pretends to be the worker's machine.
 #[actix::test]
 async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     tokio::time::pause();
@@ -302,7 +303,7 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
     let own = create_pod(&client, "own", "n4").await;
     let thief = wires.network_as(worker_process(2), &secret());
     let refused = ask(&*thief, Call::GetTokens(own)).await.unwrap_err();
-    assert_eq!(refused.code, 404, "its pods' tokens: {refused:?}");
+    assert_eq!(refused.code, 404, "expected no tokens: {refused:?}");
     let renewal = Call::GetCertificate(Box::new(CertificateRequest {
         token: "none".to_owned(),
         wish: JoinRequest {
@@ -312,7 +313,7 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
         public_key: WorkerKey::new([3; 32]).public.into(),
     }));
     let refused = ask(&*thief, renewal).await.unwrap_err();
-    assert_eq!(refused.code, 403, "a renewal without a Node: {refused:?}");
+    assert_eq!(refused.code, 403, "expected no renewal: {refused:?}");
     let holder = || worker.node.id.to_string();
     for (number, address) in [(5, peer_address(4)), (6, peer_address(6))] {
         let mut node_env = env(&wires, number.into());
@@ -326,13 +327,13 @@ async fn a_stolen_token_gives_no_access_to_a_living_workers_data() {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let node = client.get("/api/v1/nodes/n4").await.unwrap();
             let incarnation = &node["metadata"]["annotations"][INCARNATION];
-            assert_eq!(*incarnation, holder(), "the name was taken from {address}");
+            assert_eq!(*incarnation, holder(), "a thief at {address} took the name");
         }
     }
     assert_eq!(*worker.node.ended.borrow(), None);
 }
 
-/// Otherwise the other nodes would send it all packets to that range.
+/// If a worker could choose its range, the other nodes would send all packets for that range to the worker.
 #[actix::test]
 async fn a_worker_does_not_choose_the_range_of_its_pods() {
     tokio::time::pause();
@@ -393,7 +394,8 @@ async fn a_large_frame_from_an_unauthenticated_client_is_not_read() {
     assert!(!matches!(answer, Some(Ok(_))), "{answer:?}");
 }
 
-/// Otherwise a worker that names a member's address has its own session opened there, and the member stops its pods.
+/// Without this check, a worker could register a member's address. The leader would then open the worker's session
+/// with that member, and the member would stop its own pods.
 #[actix::test]
 async fn dialling_a_node_checks_its_registered_identity() {
     tokio::time::pause();
@@ -413,16 +415,17 @@ async fn dialling_a_node_checks_its_registered_identity() {
 }
 
 #[test]
-fn a_workers_contact_is_short() {
+fn an_oversized_contact_from_a_worker_is_rejected() {
     let mut long = contact(4);
     assert!(WorkerDesk::introduce(&worker(), long.clone(), &contact(1)).is_ok());
     long.boot_id = "a".repeat(1 << 20);
     assert!(WorkerDesk::introduce(&worker(), long, &contact(1)).is_err());
 }
 
-/// A worker may have the address of a seed, and the seeds' answers become a new cluster's first configuration.
+/// A worker may listen at the address of a seed. The answers of the seeds become a new cluster's first configuration,
+/// so a worker's answer must not be trusted.
 #[test]
-fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
+fn the_vote_and_quota_that_a_worker_reports_are_ignored() {
     let mut contact = contact(4);
     (contact.may_vote, contact.state_quota) = (true, 1);
     let reported = Answer::Who(Identity {
@@ -446,7 +449,7 @@ fn a_worker_is_not_believed_about_its_vote_and_its_quota() {
 }
 
 #[actix::test]
-async fn a_worker_that_answers_unasked_loses_the_connection() {
+async fn a_worker_that_sends_an_unrequested_answer_is_disconnected() {
     tokio::time::pause();
     let (wires, address) = (Wires::default(), peer_address(4));
     let network = wires.network_as(worker(), &secret());

@@ -1,5 +1,5 @@
-//! [`NodeAgent`], the actor around the pure agent in `crate::agent`: it performs the agent's decisions with the
-//! container runtime, and reports the results back to the agent.
+//! [`NodeAgent`] is the actor that drives the agent in `crate::agent`. The agent only decides, and does no I/O.
+//! This actor performs the agent's decisions with the container runtime (the engine), and reports the results back.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -30,12 +30,12 @@ use crate::env::runtime::{ContainerRuntime, ListError};
 use crate::env::tcp::Tcp;
 use crate::env::workers::Workers;
 
-/// Pause between two steps if the second continues the work of the first. Everything else on the thread has its turn
-/// meanwhile, for about as long as a step takes.
+/// The pause before a step that continues the work of the previous step. Other tasks on the thread run during the
+/// pause, which is about as long as one step.
 const STEP_DELAY: Duration = Duration::from_millis(20);
 /// How often back-offs and deadlines are checked.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the runtime is listed even if nothing seems to have changed, because changes may be missed.
+/// How often the containers are listed even without a change notification, because notifications may be lost.
 const RELIST_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the agent checks whether leases have ended.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LEASE_CHECK_INTERVAL_MS);
@@ -43,12 +43,14 @@ const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(LEASE_CHECK_INTERVA
 const RELIST_MIN_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of concurrent starts and removals. In measurements, an engine was fastest with 8.
 const OPERATIONS_MAX: usize = 8;
-/// The maximum number of concurrent stops and pulls. They mostly wait. This is more than a node has pods.
+/// The maximum number of concurrent stops and pulls. These operations mostly wait, so the limit is higher than the
+/// number of pods on a node.
 const SLOW_OPERATIONS_MAX: usize = 512;
-/// After this time an operation gives up its slot, so that one container that blocks the engine does not keep all
-/// others from starting. A busy engine needs a few seconds for each operation.
+/// After this time an operation no longer counts towards [`OPERATIONS_MAX`], so that hanging operations do not keep
+/// other containers from starting. A busy engine needs only a few seconds for each operation.
 const OVERDUE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The timeout for the engine to report its pods' usage. Metrics are not worth a late reply to the leader.
+/// The timeout for the engine to report the pods' usage. It is short, so that metrics do not delay a reply to the
+/// leader.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a listing. An engine under load takes seconds. No other listing begins before this one has ended.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +70,7 @@ mod turns;
 use decode::Decoded;
 pub use leases::LeaseStore;
 pub use services::ServicesChanged;
-pub use tokens::TokenMaker;
+pub use tokens::TokenIssuer;
 use tokens::Tokens;
 use turns::FairQueue;
 
@@ -90,7 +92,7 @@ enum OperationLane {
     Overdue,
 }
 
-/// An operation has taken [`OVERDUE_TIMEOUT`], and continues among the slow ones.
+/// An operation has run for [`OVERDUE_TIMEOUT`]. It continues, but now counts as a slow operation.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Overdue {
@@ -108,12 +110,12 @@ struct Listed {
 #[rtype(result = "()")]
 struct RuntimeChanged;
 
-type Queued = (u64, Uid, Operation);
+type QueuedOperation = (u64, Uid, Operation);
 
 /// The actor.
 ///
-/// Invariants: at most one listing is in progress; `running` never exceeds [`OPERATIONS_MAX`]; no operation from the
-/// queue is added to `slow_running` beyond [`SLOW_OPERATIONS_MAX`].
+/// Invariants: at most one listing is in progress. `running` never exceeds [`OPERATIONS_MAX`]. `slow_running` exceeds
+/// [`SLOW_OPERATIONS_MAX`] only because of overdue operations.
 pub struct NodeAgent {
     agent: Agent,
     runtime: Rc<dyn ContainerRuntime>,
@@ -128,7 +130,7 @@ pub struct NodeAgent {
     /// The machine that the agent runs on; `None` in tests.
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
-    slow_queue: VecDeque<Queued>,
+    slow_queue: VecDeque<QueuedOperation>,
     running: usize,
     slow_running: usize,
     is_listing: bool,
@@ -136,14 +138,14 @@ pub struct NodeAgent {
     /// Another step is scheduled.
     is_step_scheduled: bool,
     listed_at: Duration,
-    /// The earliest time at which a description includes the pods' usage again, on the clock.
+    /// The `clock` time from which the next description of the node includes the pods' usage.
     usage_due: Duration,
     problem: Option<String>,
     lease_store: LeaseStore,
     /// Threads that decode large assignments.
     workers: Workers,
     tokens: Tokens,
-    /// `None` once the NetworkPolicies are in force.
+    /// The sandbox starts that wait for the NetworkPolicies; `None` once the policies are enforced.
     held_starts: Option<policies::HeldStarts>,
 }
 
@@ -186,12 +188,12 @@ impl NodeAgent {
 
     /// Enables the agent to create tokens for its pods.
     #[must_use]
-    pub fn with_tokens(self, maker: TokenMaker) -> Self {
-        let tokens = Tokens::new(maker);
+    pub fn with_tokens(self, issuer: TokenIssuer) -> Self {
+        let tokens = Tokens::new(issuer);
         Self { tokens, ..self }
     }
 
-    /// Gives the agent threads of its own for large assignments, so that other work does not delay its leader's
+    /// Gives the agent its own threads for decoding large assignments, so that other work does not delay the leader's
     /// messages.
     #[must_use]
     pub fn with_workers(self, workers: &Workers) -> Self {
@@ -199,20 +201,20 @@ impl NodeAgent {
         Self { workers, ..self }
     }
 
-    /// Also reports what the whole machine uses.
+    /// Makes the agent report the resource usage of the whole machine.
     #[must_use]
     pub fn with_machine(self, machine: Rc<dyn Machine>) -> Self {
         let machine = Some(machine);
         Self { machine, ..self }
     }
 
-    /// Also pulls from this cloud's registries, with the machine's identity.
+    /// Lets the agent pull from this cloud's registries, with the machine's cloud identity.
     #[must_use]
     pub fn with_cloud(self, cloud: Rc<dyn Cloud>) -> Self {
         Self { cloud, ..self }
     }
 
-    /// Also probes containers through `prober`, and sends `notes` for their pods' Events.
+    /// Makes the agent probe containers through `prober`, and send the content of pod Events to `notes`.
     #[must_use]
     pub fn with_probes(self, prober: Rc<dyn Prober>, notes: Recipient<PodNotes>) -> Self {
         Self {
@@ -243,9 +245,9 @@ impl Actor for NodeAgent {
         every(ctx, tokens::CHECK_INTERVAL, Self::renew_tokens);
         ctx.run_later(MEASURE_INTERVAL, Self::measure);
         every(ctx, LEASE_CHECK_INTERVAL, Self::check_leases);
-        // Nodes that share an engine (`kagero dev`) do not all list it at the same moment.
+        // Add jitter, so that nodes that share an engine (`kagero dev`) do not all list containers at the same moment.
         let jitter = Duration::from_millis(self.entropy.random_range(0..1_000));
-        ctx.run_interval(RELIST_INTERVAL + jitter, Self::list_at_interval);
+        ctx.run_interval(RELIST_INTERVAL + jitter, Self::list_periodically);
     }
 }
 
@@ -294,7 +296,7 @@ impl Handler<AssignPods> for NodeAgent {
 }
 
 impl NodeAgent {
-    /// Whether an assignment would be accepted.
+    /// Checks whether the agent would accept an assignment (the pods that a leader wants this node to run).
     fn check_assignment(&self, leader_term: LeaderTerm, full: bool) -> Result<(), AssignRefused> {
         match self.agent.check(leader_term, full) {
             Ok(()) => Ok(()),
@@ -449,11 +451,11 @@ impl NodeAgent {
         }
     }
 
-    fn start_one(&self, queued: Queued, lane: OperationLane, ctx: &mut Context<Self>) {
+    fn start_one(&self, queued: QueuedOperation, lane: OperationLane, ctx: &mut Context<Self>) {
         let (ticket, uid, operation) = queued;
         let (runtime, prober) = (Rc::clone(&self.runtime), Rc::clone(&self.prober));
         let (cloud, me) = (Rc::clone(&self.cloud), ctx.address());
-        // The operation may have waited for minutes, behind an engine that is busy.
+        // The operation may have waited in the queue for minutes, so check again that it is still allowed.
         let now = self.clock.since_boot();
         let may_begin = self.agent.may_begin(&uid, &operation, now);
         let work = async move {
@@ -501,7 +503,7 @@ impl NodeAgent {
         ctx.run_later(wait, Self::list_now);
     }
 
-    fn list_at_interval(&mut self, ctx: &mut Context<Self>) {
+    fn list_periodically(&mut self, ctx: &mut Context<Self>) {
         self.list(ctx);
     }
 
@@ -524,12 +526,12 @@ impl NodeAgent {
 }
 
 fn encode_report(report: &Report) -> PodReport {
-    let mut status = serde_json::to_value(&report.status).expect("a status serialises into memory");
+    let mut status = serde_json::to_value(&report.status).expect("serialising a status cannot fail");
     if let Some(resources) = &report.resources {
         status["allocatedResources"] = json!(resources.requests);
         status["resources"] = json!(resources);
     }
-    let status = serde_json::to_vec(&status).expect("a status serialises into memory");
+    let status = serde_json::to_vec(&status).expect("serialising a status cannot fail");
     PodReport {
         namespace: report.pod.namespace.clone(),
         name: report.pod.name.clone(),

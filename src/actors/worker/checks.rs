@@ -10,7 +10,7 @@ use crate::env::runtime::ContainerRuntime;
 /// The maximum number of bytes of a command's output that are reported (the kubelet's `maxReadLength`).
 const OUTPUT_BYTES_MAX: usize = 10 << 10;
 
-/// Runs a check against the container with this runtime id. It takes no longer than `timeout`.
+/// Runs a check against a container, for at most `timeout`. `id` is the container's id in the runtime.
 pub(super) async fn check(
     runtime: &dyn ContainerRuntime,
     prober: &dyn Prober,
@@ -59,7 +59,7 @@ async fn run_command(runtime: &dyn ContainerRuntime, id: &str, command: &[String
     };
     match runtime.exec(id, &spec).await {
         Ok(exec) => collect_verdict(exec).await,
-        // A container that lacks the command fails the probe. One that has just ended has no result.
+        // If the command cannot be started, the probe fails. Other errors, such as an exited container, give no result.
         Err(ExecError::Command(text)) => Verdict::Failed(text),
         Err(error) => Verdict::Errored(error.to_string()),
     }

@@ -1,4 +1,4 @@
-//! [`GetCurrentLeader`]: asks this node's session which leader it is connected to.
+//! [`GetCurrentLeader`] asks the `LeaderSession` actor which leader this node is connected to.
 
 use actix::Message;
 
@@ -12,8 +12,8 @@ pub struct GetCurrentLeader;
 /// The leader of this node's session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CurrentLeader {
-    /// Its cluster and epoch.
+    /// The leader's cluster and epoch.
     pub cluster: ClusterId,
-    /// Its peer address; "" if it did not send one.
+    /// The leader's peer address; "" if the leader did not send an address.
     pub address: String,
 }

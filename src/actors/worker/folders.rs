@@ -1,9 +1,9 @@
 //! [`Folders`] creates and removes the folders of this node's PersistentVolumes, like an external provisioner in
 //! Kubernetes.
 //!
-//! It reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the agent mounts
-//! the folders into pods. A volume's folder is created before its object and removed before its object, so no folder is
-//! forgotten if this process exits in between.
+//! The actor reads this node's own copy of the state. `control/volumes` decides what to create or remove, and the agent
+//! mounts the folders into pods. The folder is always changed first, and the PersistentVolume object second. If the
+//! process exits between the two steps, the next process repeats the work, so no folder is forgotten.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::store::Record;
 const PREFIX: &str = "persistentvolume";
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Pause before the state is read again, and while this node is not yet part of a cluster.
+/// The pause before the state is read again. It also applies while this node has not joined a cluster yet.
 const REREAD_DELAY: Duration = Duration::from_millis(500);
 
 /// The actor. It has one task, which lasts as long as the node.
@@ -50,7 +50,7 @@ impl Actor for Folders {
 struct Provisioner {
     deps: Dependencies,
     moves: Moves,
-    /// The last reported error for each object that failed, by its key.
+    /// The last reported error for each claim or volume that failed, by the object's key.
     failed: BTreeMap<String, String>,
     /// The volumes of this node whose folders have been checked since this process started.
     checked_volumes: BTreeSet<String>,
@@ -75,7 +75,7 @@ impl Provisioner {
                 prefix: PREFIX.to_owned(),
                 after: view.revision(),
             };
-            // A view keeps the old values of everything that has changed since in memory.
+            // Drop the view early: while it exists, the old values of all changed objects stay in memory.
             drop(view);
             let Ok(Ok(mut changes)) = self.deps.watch.send(watch).await else {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -139,8 +139,8 @@ impl Provisioner {
         }
     }
 
-    /// Checks, once per process, whether the folder of a volume still exists. It may have been lost with the machine's
-    /// disk. Reports a missing folder, and creates an empty one if the volume's class requests that.
+    /// Checks, once per process, whether the folder of a volume still exists. The folder may have been lost with the
+    /// machine's disk. Reports a missing folder, and creates an empty folder if the StorageClass says `recreate-empty`.
     async fn check_folder(&mut self, record: &Record) {
         let Ok(volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return;
@@ -157,7 +157,7 @@ impl Provisioner {
         let (reason, message) = if recreate {
             let size = local_path::enforced_size(&volume);
             if let Err(error) = self.deps.runtime.make_folder(folder, size).await {
-                tracing::warn!(folder, %error, "cannot make the folder of a PersistentVolume anew");
+                tracing::warn!(folder, %error, "cannot recreate the folder of a PersistentVolume");
                 return;
             }
             (
@@ -175,7 +175,8 @@ impl Provisioner {
             .write_event("PersistentVolume", meta, Level::Warning, reason, message);
     }
 
-    /// Whether an object may be for this node. Most are for others, and need not be decoded.
+    /// Whether the JSON contains this node's name. Most objects belong to other nodes, and this check avoids decoding
+    /// them.
     fn mentions_node(&self, json: &Bytes) -> bool {
         let quoted_name = format!("\"{}\"", self.deps.node);
         memmem::find(json, quoted_name.as_bytes()).is_some()
@@ -190,8 +191,8 @@ impl Provisioner {
             return Ok(());
         }
         let volume = local_path::volume_name(&claim.metadata);
-        if let Some(mark) = parse_move_id(&claim.metadata, RESTORE) {
-            self.moves.fetch(&claim.metadata, mark);
+        if let Some(move_id) = parse_move_id(&claim.metadata, RESTORE) {
+            self.moves.fetch(&claim.metadata, move_id);
             return Ok(());
         }
         let class = class_name(&claim).unwrap_or_default();
@@ -204,7 +205,8 @@ impl Provisioner {
         self.deps.submit(volume).await.map(drop)
     }
 
-    /// Removes the folder of a volume that is being deleted, if its policy says so, and then releases the volume.
+    /// Handles a volume that is being deleted: removes the folder if the reclaim policy requires it, and then removes
+    /// the volume's finalizer. Also starts this node's part of a move of the volume.
     async fn reclaim(&self, record: &Record) -> Result<(), String> {
         let Ok(mut volume) = serde_json::from_slice::<PersistentVolume>(&record.value) else {
             return Ok(());
@@ -224,7 +226,7 @@ impl Provisioner {
             .map(drop)
     }
 
-    /// Writes an Event about a volume or a claim.
+    /// Writes a warning Event about a volume or a claim.
     fn report_failure(&self, json: &Bytes, message: &str) {
         let Ok(object) = serde_json::from_slice::<serde_json::Value>(json) else {
             return;

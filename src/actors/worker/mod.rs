@@ -1,4 +1,5 @@
-//! What every node does for its pods: it receives them in its session with the leader, and runs them.
+//! The actors that every node runs for its pods. A node receives pods through its session with the leader, and runs
+//! them.
 
 pub mod agent;
 mod checks;

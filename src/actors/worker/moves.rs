@@ -2,7 +2,8 @@
 //! terminated, and downloads a volume that moves to this node.
 //!
 //! `control/volumes/follow.rs` decides which volumes move. `folders.rs` sees the decision in the state and calls this
-//! module. Each copy is a separate task, because it can take minutes. It is retried until it succeeds or is cancelled.
+//! module. Each copy is a separate task, because a copy can take minutes. A copy is retried until it succeeds or the
+//! move is cancelled. A move's id is the time at which the move was requested.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -33,16 +34,16 @@ use crate::store::View;
 
 /// The delay before a failed operation is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The number of failed downloads after which the claim is returned, so that another node is chosen.
+/// After this many failed downloads, this node gives up the claim, so that another node is chosen for the volume.
 const FAILURES_MAX: u32 = 10;
 /// How often a move checks whether its next step can begin.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the moves, and ensures that each runs only once at a time.
+/// Starts the tasks that move volumes, and ensures that the same task does not run twice at the same time.
 #[derive(Clone)]
 pub(super) struct Moves {
     deps: Dependencies,
-    /// The moves that are under way.
+    /// The names of the running tasks.
     running: Rc<RefCell<BTreeSet<String>>>,
 }
 
@@ -59,8 +60,9 @@ fn read_volume(view: &View, name: &str) -> Option<PersistentVolume> {
     Some(volume)
 }
 
-/// Whether this node has a volume that follows its pods and was not saved yet: then its machine is still needed.
-pub fn has_unsaved(view: &View, node: &str) -> bool {
+/// Whether `node` has a volume that must move with its pods and is not uploaded yet. If so, the machine is still
+/// needed.
+pub fn has_unsaved_volume(view: &View, node: &str) -> bool {
     let finder = memmem::Finder::new(node.as_bytes());
     let volumes = view.range("persistentvolumes/");
     let mut on_node = volumes.filter(|(_, record)| finder.find(&record.value).is_some());
@@ -71,11 +73,11 @@ pub fn has_unsaved(view: &View, node: &str) -> bool {
         let is_unsaved = annotation(&volume.metadata, SAVED).is_none();
         is_unsaved
             && folder_node(&volume) == Some(node)
-            && follows_pods(view, &volume) == Some(true)
+            && is_following(view, &volume) == Some(true)
     })
 }
 
-fn follows_pods(view: &View, volume: &PersistentVolume) -> Option<bool> {
+fn is_following(view: &View, volume: &PersistentVolume) -> Option<bool> {
     let owner = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let (namespace, name) = (owner.namespace.as_deref()?, owner.name.as_deref()?);
     let key = format!("persistentvolumeclaims/{namespace}/{name}");
@@ -94,7 +96,7 @@ impl Moves {
         }
     }
 
-    /// Runs a task, unless one of the same name runs already.
+    /// Spawns a task, unless a task with the same name is already running.
     fn spawn_once(&self, name: String, work: impl Future<Output = ()> + 'static) {
         if !self.running.borrow_mut().insert(name.clone()) {
             return;
@@ -106,13 +108,13 @@ impl Moves {
         });
     }
 
-    /// Starts this node's part of a volume's move, if it has one.
+    /// Uploads the volume if it is leaving this node. Removes the old local copies if the volume has already left.
     pub(super) fn reconcile(&self, volume: &PersistentVolume) {
         let name = volume.metadata.name.clone().unwrap_or_default();
-        if let Some(mark) = pending_move_id(volume, &self.deps.node) {
+        if let Some(move_id) = pending_move_id(volume, &self.deps.node) {
             let moves = self.clone();
-            let job = format!("save {name} {mark}");
-            self.spawn_once(job, async move { moves.save(&name, mark).await });
+            let job = format!("save {name} {move_id}");
+            self.spawn_once(job, async move { moves.save(&name, move_id).await });
         } else if annotation(&volume.metadata, FORMER_NODE) == Some(self.deps.node.as_str()) {
             let (moves, volume) = (self.clone(), volume.clone());
             let job = format!("clean {name}");
@@ -123,12 +125,12 @@ impl Moves {
     }
 
     /// Creates the volume for a claim that was assigned to this node, from the data that another node has saved.
-    pub(super) fn fetch(&self, claim: &ObjectMeta, mark: u64) {
+    pub(super) fn fetch(&self, claim: &ObjectMeta, move_id: u64) {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let key = ObjectKey::new(text(&claim.namespace), text(&claim.name));
         let moves = self.clone();
-        let job = format!("fetch {key} {mark}");
-        self.spawn_once(job, async move { moves.fetch_until_done(&key, mark).await });
+        let job = format!("fetch {key} {move_id}");
+        self.spawn_once(job, async move { moves.fetch_until_done(&key, move_id).await });
     }
 
     fn stores(&self) -> Result<(&dyn Objects, &VolumeStore), String> {
@@ -142,9 +144,9 @@ impl Moves {
     }
 
     /// Uploads a volume. Retries until that succeeds or the move is cancelled.
-    async fn save(&self, name: &str, mark: u64) {
+    async fn save(&self, name: &str, move_id: u64) {
         let mut last_error = String::new();
-        while let Some((view, volume)) = self.volume_to_save(name, mark).await {
+        while let Some((view, volume)) = self.volume_to_save(name, move_id).await {
             let Some(claim) = claim_of(&volume) else {
                 return;
             };
@@ -152,10 +154,10 @@ impl Moves {
                 continue;
             }
             let began = Instant::now();
-            match self.upload(&view, &volume, &claim, mark).await {
+            match self.upload(&view, &volume, &claim, move_id).await {
                 Ok(bytes) => {
                     // A pod that was deleted by force may have started a container meanwhile.
-                    let Some((view, _)) = self.volume_to_save(name, mark).await else {
+                    let Some((view, _)) = self.volume_to_save(name, move_id).await else {
                         return;
                     };
                     if !self.check_unused(&view, &claim).await {
@@ -167,7 +169,7 @@ impl Moves {
                     let message = format!(
                         "Saved volume {name} to the object store: {megabytes} MB, packed, in {seconds:.1} s"
                     );
-                    if self.record_saved(name, mark).await {
+                    if self.record_saved(name, move_id).await {
                         self.write_event(&claim, Level::Normal, "VolumeSaved", &message);
                     }
                     return;
@@ -187,13 +189,13 @@ impl Moves {
     }
 
     /// Returns the volume, if this node must still save it for this move.
-    async fn volume_to_save(&self, name: &str, mark: u64) -> Option<(View, PersistentVolume)> {
+    async fn volume_to_save(&self, name: &str, move_id: u64) -> Option<(View, PersistentVolume)> {
         let view = self.deps.view().await?;
         let volume = read_volume(&view, name)?;
-        (pending_move_id(&volume, &self.deps.node) == Some(mark)).then_some((view, volume))
+        (pending_move_id(&volume, &self.deps.node) == Some(move_id)).then_some((view, volume))
     }
 
-    /// Whether the claim is no longer used by any pod. If it is still used, waits briefly before it returns.
+    /// Returns true if no pod uses the claim. Otherwise sleeps briefly and returns false, so that the caller can retry.
     async fn check_unused(&self, view: &View, claim: &ObjectMeta) -> bool {
         let delay = match self.is_used(view, claim).await {
             Ok(false) => return true,
@@ -211,8 +213,8 @@ impl Moves {
         false
     }
 
-    /// Whether a pod of this node uses the claim, or might. `view` already contains the request to save the volume, so
-    /// no further pod can start to use it.
+    /// Whether a pod of this node uses the claim, or might use it. `view` already contains the request to save the
+    /// volume, so no new pod can start to use the volume.
     async fn is_used(&self, view: &View, claim: &ObjectMeta) -> Result<bool, String> {
         let this_node = Some(self.deps.node.as_str());
         let name = claim.name.as_deref().unwrap_or_default();
@@ -230,14 +232,14 @@ impl Moves {
         if has_user {
             return Ok(true);
         }
-        // A force-deleted pod keeps its containers for a moment, and may restart one. Its object is gone, so its volumes
-        // are unknown.
+        // The containers of a force-deleted pod keep running for a moment, and may even restart. The Pod object is
+        // gone, so assume that such a pod uses the volume.
         let inventory = self.deps.runtime.list().await;
         let inventory = inventory.map_err(|error| error.to_string())?;
         let containers = inventory.containers.iter();
         Ok(containers.map(|container| &container.pod).any(|pod| {
-            let known = read::<Pod>(view, &format!("pods/{}/{}", pod.namespace, pod.name));
-            known.and_then(|known| known.metadata.uid).as_deref() != Some(&*pod.uid)
+            let stored_pod = read::<Pod>(view, &format!("pods/{}/{}", pod.namespace, pod.name));
+            stored_pod.and_then(|stored_pod| stored_pod.metadata.uid).as_deref() != Some(&*pod.uid)
         }))
     }
 
@@ -246,21 +248,21 @@ impl Moves {
         view: &View,
         volume: &PersistentVolume,
         claim: &ObjectMeta,
-        mark: u64,
+        move_id: u64,
     ) -> Result<u64, String> {
         let (objects, volumes) = self.stores()?;
-        let folder = folder_of(volume).ok_or("it has no folder")?;
-        let object = object_name(view, claim, mark)?;
+        let folder = folder_of(volume).ok_or("the volume has no folder")?;
+        let object = object_name(view, claim, move_id)?;
         let sent = objects.upload(&object, volumes.pack_folder(folder));
         sent.await.map_err(|error| error.to_string())
     }
 
     /// Records in the store that the volume is saved. Returns false if the move was cancelled meanwhile.
-    async fn record_saved(&self, name: &str, mark: u64) -> bool {
-        while let Some((_, volume)) = self.volume_to_save(name, mark).await {
+    async fn record_saved(&self, name: &str, move_id: u64) -> bool {
+        while let Some((_, volume)) = self.volume_to_save(name, move_id).await {
             match self
                 .deps
-                .submit(local_path::saved_request(&volume, mark))
+                .submit(local_path::saved_request(&volume, move_id))
                 .await
             {
                 Ok(true) => return true,
@@ -278,20 +280,20 @@ impl Moves {
         false
     }
 
-    /// Removes the outdated copies of a volume that has followed its pods from this node.
+    /// Removes this node's outdated copies of a volume that has moved to another node.
     async fn remove_stale_copies(&self, name: &str, volume: &PersistentVolume) {
         let runtime = &self.deps.runtime;
         let Some(store) = runtime.volume_store() else {
             return;
         };
-        // A folder's mark grows with each move. The volume's original folder has no mark.
-        let current_mark = parse_move_id(&volume.metadata, RESTORE);
-        let mark_of = |folder: &str| {
+        // A folder's name ends with the id of the move that created it. Ids grow, and the original folder has no id.
+        let current_move_id = parse_move_id(&volume.metadata, RESTORE);
+        let move_id_of = |folder: &str| {
             let end = folder.rsplit('_').next()?;
             end.split('~').next()?.parse::<u64>().ok()
         };
         for folder in store.folders_of(name).await {
-            if mark_of(&folder) >= current_mark {
+            if move_id_of(&folder) >= current_move_id {
                 continue;
             }
             match runtime.remove_folder(&folder).await {
@@ -302,16 +304,17 @@ impl Moves {
     }
 
     /// Downloads a claim's data. Retries until that succeeds or the move is cancelled.
-    async fn fetch_until_done(&self, key: &ObjectKey, mark: u64) {
+    async fn fetch_until_done(&self, key: &ObjectKey, move_id: u64) {
         let (mut last_error, mut failures) = (String::new(), 0);
-        while let Some((view, claim)) = self.claim_to_restore(key, mark).await {
+        while let Some((view, claim)) = self.claim_to_restore(key, move_id).await {
             let name = local_path::volume_name(&claim.metadata);
-            // The old volume is about to be deleted, or the new one is about to be bound.
+            // If a volume exists, wait: either the old volume will soon be deleted, or the new volume will soon be
+            // bound.
             let has_volume = read_volume(&view, &name).is_some();
             let result = if has_volume {
                 Ok(())
             } else {
-                self.download(&view, &claim, mark).await
+                self.download(&view, &claim, move_id).await
             };
             let Err(error) = result else {
                 sleep(POLL_INTERVAL).await;
@@ -332,11 +335,11 @@ impl Moves {
             if failures == FAILURES_MAX {
                 failures = 0;
                 // This node may lack disk space or an object store. Another node may have both.
-                let given_back = self
+                let deselected = self
                     .deps
                     .submit(local_path::deselect_node_request(&claim))
                     .await;
-                if let Err(error) = given_back {
+                if let Err(error) = deselected {
                     tracing::warn!(%key, error, "cannot ask for another node for a volume");
                 }
             }
@@ -348,14 +351,14 @@ impl Moves {
     async fn claim_to_restore(
         &self,
         key: &ObjectKey,
-        expected_mark: u64,
+        expected_move_id: u64,
     ) -> Option<(View, PersistentVolumeClaim)> {
         let view = self.deps.view().await?;
         let path = format!("persistentvolumeclaims/{}/{}", key.namespace, key.name);
         let mut claim: PersistentVolumeClaim = read(&view, &path)?;
         claim.metadata.resource_version = Some(view.get(&path)?.mod_revision.to_string());
         let is_wanted = should_provision(&claim, &self.deps.node)
-            && parse_move_id(&claim.metadata, RESTORE) == Some(expected_mark);
+            && parse_move_id(&claim.metadata, RESTORE) == Some(expected_move_id);
         is_wanted.then_some((view, claim))
     }
 
@@ -363,7 +366,7 @@ impl Moves {
         &self,
         view: &View,
         claim: &PersistentVolumeClaim,
-        mark: u64,
+        move_id: u64,
     ) -> Result<(), String> {
         let (objects, volumes) = self.stores()?;
         let meta = &claim.metadata;
@@ -379,7 +382,7 @@ impl Moves {
             volumes.make_folder(&folder, size).await
         } else {
             let began = Instant::now();
-            let object = object_name(view, meta, mark)?;
+            let object = object_name(view, meta, move_id)?;
             let download = objects.download(&object).await;
             let download = download.map_err(|error| error.to_string())?;
             let pieces = download.ok_or_else(|| format!("{} has no {object}", objects.url()))?;
@@ -402,11 +405,11 @@ impl Moves {
     }
 }
 
-/// The object that holds a claim's data during a move.
-fn object_name(view: &View, claim: &ObjectMeta, mark: u64) -> Result<String, String> {
+/// The name under which the object store holds a claim's data during a move.
+fn object_name(view: &View, claim: &ObjectMeta, move_id: u64) -> Result<String, String> {
     let folder = saved_volumes_folder(view).ok_or("the cluster has no namespace kube-system yet")?;
     let uid = claim.uid.as_deref().unwrap_or_default();
-    Ok(saved_object_name(&folder, uid, mark))
+    Ok(saved_object_name(&folder, uid, move_id))
 }
 
 /// The claim that a volume belongs to.

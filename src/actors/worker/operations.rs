@@ -1,5 +1,5 @@
-//! Performs the agent's operations with a container runtime: which call to make, how long it may take, and what its
-//! failure means for the pod.
+//! Performs the agent's operations with a container runtime. For each operation, this module chooses the runtime call
+//! and the timeout, and converts the result into an [`Outcome`].
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,14 +15,15 @@ use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a pull, long enough for large images over slow connections.
 const PULL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Time limit of a postStart hook. Kubernetes has none: the container is simply not ready until then.
+/// Time limit of a postStart hook. Kubernetes has no limit: the container is not ready until the hook has finished.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The minimum grace period that is left after a preStop hook (the kubelet's `minimumGracePeriodInSeconds`).
 const GRACE_MIN: Duration = Duration::from_secs(2);
 /// How much longer than its grace period a stop may take.
 const STOP_SLACK: Duration = Duration::from_secs(30);
 
-/// Whether an operation mostly waits (for a grace period, for a registry), so that others need not wait behind it.
+/// Whether an operation mostly waits, for example for a grace period or a registry. Slow operations have their own
+/// queue.
 pub(super) fn is_slow(operation: &Operation) -> bool {
     match operation {
         // A kill is quick, and must not wait behind other stops: a unique pod must end when its lease expires.
@@ -136,7 +137,7 @@ async fn run_pre_stop(
     if let Verdict::Failed(reason) | Verdict::Errored(reason) =
         check(runtime, prober, id, hook, grace).await
     {
-        tracing::info!(container = id, %reason, "a preStop hook failed; the container is stopped all the same");
+        tracing::info!(container = id, %reason, "a preStop hook failed; stopping the container anyway");
     }
     grace
         .saturating_sub(started_at.elapsed())
@@ -169,7 +170,7 @@ async fn ensure_image(
         let message = format!("Container image {image:?} is not present with pull policy of Never");
         return failed(Failure::NeverPull, &message);
     }
-    // The keys of the two types of pull secrets; a Secret of another type has neither.
+    // Each of the two types of pull secret has one of these keys. Secrets of other types have neither key.
     let content = |secret: &Arc<Data>| {
         let keys = [".dockerconfigjson", ".dockercfg"].into_iter();
         let mut found = keys.filter_map(|key| secret.get(key));
@@ -179,7 +180,7 @@ async fn ensure_image(
     let mut hint = String::new();
     match registries::pull_secret(cloud, image, &secrets).await {
         Ok(secret) => secrets.extend(secret),
-        // The image may be public.
+        // Try the pull anyway, because the image may be public.
         Err(error) => hint = format!("; and this machine's identity gave no login: {error}"),
     }
     match runtime.pull_image(image, &secrets).await {

@@ -1,7 +1,8 @@
-//! [`Renewal`] tracks one `podCertificate` source on its node: it creates the keys, and decides when to request the next
-//! certificate.
+//! [`Renewal`] tracks the certificate of one `podCertificate` volume source of a pod. It creates the private keys, and
+//! decides when to request the next certificate.
 //!
-//! `agent/certificates.rs` sends the requests to the leader. Keys are only in memory, so a new process requests new ones.
+//! `agent/certificates.rs` sends the requests to the leader. The keys are kept only in memory, so a restarted process
+//! creates new keys and requests new certificates.
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -13,19 +14,19 @@ use crate::resource::pod_certificate::{Part, Source, Verdict, leaf};
 
 /// The longest pause between two polls for one request. The pause grows by a second with each poll.
 const POLL_DELAY_SECONDS_MAX: i64 = 10;
-/// The shortest time that a certificate is kept, even if a signer or a wrong clock says that it is due at once.
+/// The minimum time before a new certificate is renewed. It applies if a signer or a wrong clock gives an earlier time.
 const RENEWAL_DELAY_SECONDS_MIN: i64 = 60;
 
-/// One source of one pod. Times are in seconds since the machine's boot, so they are not affected by clock changes.
+/// The state of one source of one pod. Times are seconds since the machine's boot, so clock changes have no effect.
 ///
 /// Invariants: the pod's key and chain match, and are replaced together. At most one call is in flight.
 pub struct Renewal {
     source: Source,
     /// The key and the chain that the pod has, in PEM.
     issued: Option<(String, String)>,
-    /// The key that waits for its certificate.
+    /// The new key for which a certificate has been requested.
     pending_key: Option<PodKey>,
-    /// Why no certificate was issued for that key.
+    /// Why no certificate was issued for `pending_key`.
     refusal: Option<String>,
     /// When to call the leader again; `None` while a call is in flight.
     due: Option<i64>,
@@ -33,7 +34,7 @@ pub struct Renewal {
 }
 
 impl Renewal {
-    /// A source without a certificate. It is due at once.
+    /// Creates the state for a source that has no certificate yet. The first request is due at once.
     pub fn new(source: Source) -> Self {
         Self {
             source,
@@ -66,9 +67,11 @@ impl Renewal {
         stub
     }
 
-    /// Handles the response; `None` if the call failed. Returns whether [`Self::data`] or [`Self::refusal`] changed.
+    /// Handles the leader's response. `verdict` is `None` if the call failed. Returns whether [`Self::data`] or
+    /// [`Self::refusal`] changed.
     ///
-    /// After a rejection the same request is still polled. So deleting the request object causes a new request.
+    /// Polling continues after a rejection. If a user deletes the rejected request object, the next poll creates a new
+    /// one.
     pub fn on_answered(&mut self, verdict: Option<Verdict>, now: i64, wall: Timestamp) -> bool {
         let Some(key) = &self.pending_key else {
             return false;
@@ -99,7 +102,8 @@ impl Renewal {
         has_changed
     }
 
-    /// Why the pod's certificate is not renewed. If it has none yet, its status says why.
+    /// Why the pod's certificate is not renewed. `None` before the first certificate: the pod's status then shows the
+    /// reason.
     pub fn refusal(&self) -> Option<&str> {
         self.issued.as_ref().and(self.refusal.as_deref())
     }
@@ -129,25 +133,25 @@ mod tests {
         (Renewal::new(source), Entropy::from_seed(1))
     }
 
-    /// The machine was booted in 1970.
+    /// Delivers a response. The test uses `now` both as the time since boot and as the wall-clock time.
     fn answer(renewal: &mut Renewal, verdict: Verdict, now: i64) -> bool {
         renewal.on_answered(Some(verdict), now, Timestamp::from_second(now).unwrap())
     }
 
-    /// The stub serves as the certificate, because both contain the public key.
+    /// Uses the PKCS #10 request as a fake certificate. This works because the request also contains the public key.
     fn issued(stub: &[u8], refresh_at: i64) -> Verdict {
         let chain = certificate_pem(stub);
         Verdict::Issued { chain, refresh_at }
     }
 
     #[test]
-    fn a_certificate_is_renewed_with_a_new_key_and_stays_until_then() {
+    fn a_renewal_uses_a_new_key_and_keeps_the_old_certificate_until_it_succeeds() {
         let (mut renewal, entropy) = renewal();
         let first = renewal.begin_request(0, &entropy).unwrap();
         assert_eq!(
             renewal.begin_request(99, &entropy),
             None,
-            "a request is in flight"
+            "no request should begin while one is in flight"
         );
         assert!(!answer(&mut renewal, Verdict::Pending, 0));
         assert_eq!(renewal.begin_request(1, &entropy).as_ref(), Some(&first));
@@ -170,7 +174,7 @@ mod tests {
         assert!(answer(&mut renewal, issued(&second, 0), 1_010));
         assert_ne!(renewal.data(), files);
         assert_eq!(renewal.refusal(), None);
-        assert_eq!(renewal.due(), Some(1_070), "the minimum delay applies");
+        assert_eq!(renewal.due(), Some(1_070), "expected the minimum delay");
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! Configures a node's data plane with routes to the pods of other machines, from the Node objects in its replica.
 //!
-//! A node's pods are in its `spec.podCIDRs`, and it is reached at an `InternalIP`. Nodes with the same address share a
-//! machine, where each pod has its own route. A silent node keeps its routes, because its pods may still run.
+//! A node's pods have addresses in the node's `spec.podCIDRs`. Packets for those pods are sent to the node's
+//! `InternalIP`. Nodes with the same address share a machine, and need no such route, because each local pod has its
+//! own route. The routes to a node that does not respond are kept, because its pods may still be running.
 //!
-//! `env/data_plane/mode.rs` chooses the kind of route, from what both nodes have registered.
+//! `env/data_plane/mode.rs` chooses the kind of route from the network modes that the two nodes have registered.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -100,8 +101,8 @@ impl RoutedNode {
         internal.filter_map(|address| address.address.parse().ok())
     }
 
-    /// The address at which another machine reaches this one. Both choose the same family: that of their first addresses if
-    /// these agree, otherwise one that both have.
+    /// The address at which `other` reaches this node. Both nodes choose the same IP family. If their first addresses
+    /// are in the same family, they use that family. Otherwise they use any family in which both nodes have an address.
     fn address_for(&self, other: &Self) -> Option<IpAddr> {
         let first = |node: &Self| node.addresses().next().map(IpFamily::of);
         let agreed = first(self).filter(|own| Some(*own) == first(other));
@@ -151,14 +152,15 @@ pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc
     }
 }
 
-/// Returns the ranges of all other machines. `mode` comes from this node's flag, because its Node may still have the
-/// mode of an earlier process.
+/// Returns the routes to the pod ranges of all other machines. `mode` comes from this node's command line, because
+/// the Node object may still contain the mode of an earlier process.
 fn other_machines<'a>(
     this_node: &RoutedNode,
     mode: PodNetworkMode,
     routed_nodes: impl Iterator<Item = &'a RoutedNode>,
 ) -> Machines {
-    // A key belongs to the first machine that registers it, so that a worker cannot attract another machine's packets.
+    // A WireGuard key belongs to the first machine in this order: members before workers, then older nodes first.
+    // So a worker cannot register another machine's key to receive that machine's packets.
     let mut routed_nodes: Vec<_> = routed_nodes.collect();
     routed_nodes.sort_by_key(|routed| {
         (
@@ -166,7 +168,7 @@ fn other_machines<'a>(
             &routed.metadata.creation_timestamp,
         )
     });
-    let (mut machines, mut owners) = (Machines::new(), BTreeMap::new());
+    let (mut machines, mut key_owners) = (Machines::new(), BTreeMap::new());
     for routed in routed_nodes {
         let Some((address, own_address)) = routed
             .address_for(this_node)
@@ -177,7 +179,7 @@ fn other_machines<'a>(
         let info = &routed.metadata.annotations.info;
         let key = info
             .key()
-            .filter(|key| *owners.entry(*key).or_insert(address) == address);
+            .filter(|key| *key_owners.entry(*key).or_insert(address) == address);
         if this_node
             .addresses()
             .any(|own_address| own_address == address)
@@ -242,7 +244,7 @@ mod tests {
         assert_eq!(reached(&routed_nodes[3]), ["fd00::2"]);
     }
 
-    /// The node with this number has the pods 10.42.N.0/24 and fd42:N::/64.
+    /// A registered node. For example, node 2 has the pod ranges 10.42.2.0/24 and fd42:2::/64.
     fn registered(number: u16, mode: &str, key: u8, token: Option<&str>) -> RoutedNode {
         let contact = Contact {
             pod_network: PodNetworkInfo::new(mode.parse().unwrap(), Some([key; 32])),
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_cannot_take_the_key_of_a_member() {
+    fn a_worker_cannot_take_the_wireguard_key_of_a_member() {
         let nodes = [
             registered(1, "wireguard", 1, None),
             registered(2, "overlay", 3, Some("spot")),
@@ -281,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn pods_of_a_family_that_the_machines_lack_use_the_overlay() {
+    fn ipv6_pods_on_ipv4_machines_use_the_overlay() {
         let nodes = [1, 2].map(|number| registered(number, "direct", 0, None));
         assert_eq!(route_kinds(&nodes), [Way::Direct, Way::Overlay]);
     }

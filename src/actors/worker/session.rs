@@ -1,7 +1,7 @@
-//! [`LeaderSession`] is the node's side of the session with the leader. It accepts only the newest leader, and reports
-//! to it the pods that leaders of earlier epochs assigned.
+//! [`LeaderSession`] is the node's side of the session with the leader. It accepts only the newest leader. It passes
+//! assignments (the pods to run) to the node agent, and passes the agent's reports to the leader.
 //!
-//! It passes assignments to the node agent, and the agent's reports to the leader.
+//! A leader of a new epoch also receives the "held" pods: the remaining pods that leaders of earlier epochs assigned.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -32,15 +32,15 @@ pub type SessionId = u64;
 #[derive(Message)]
 #[rtype(result = "SessionId")]
 pub struct SessionOpened {
-    /// Its cluster and epoch.
+    /// The leader's cluster and epoch.
     pub cluster: ClusterId,
-    /// Its term.
+    /// The leader's term.
     pub term: Term,
-    /// The incarnation that the leader wants to reach.
+    /// The id of the node process that the leader wants to reach.
     pub to: PeerId,
-    /// Its peer address; "" if it did not send one.
+    /// The leader's peer address; "" if the leader did not send an address.
     pub leader: String,
-    /// The range of this node's pods.
+    /// The IP range of this node's pods.
     pub pod_range: Option<String>,
     /// Sends the node's messages to the leader. Closed when the connection ends.
     pub answers: mpsc::Sender<ToLeader>,
@@ -49,25 +49,25 @@ pub struct SessionOpened {
 /// The maximum number of messages queued for the leader. If the leader stops reading, the session is closed.
 pub const OUTBOX_CAPACITY: usize = 256;
 
-/// The maximum number of reports in one frame. Each has a few KB, so this is far below the frame limit.
+/// The maximum number of reports in one frame. A report has a few KB, so the frame stays far below its size limit.
 const REPORTS_MAX: usize = 256;
 
-/// The maximum number of pods in one assignment. Far more than any node runs, so a leader that sends more is faulty.
+/// The maximum number of pods in one assignment. No node runs this many pods, so a leader that sends more is faulty.
 const PODS_MAX: usize = 10_000;
 
-/// The maximum size of one assignment, in bytes. It equals the largest default quota, in case one node reads the whole
-/// state.
+/// The maximum size of one assignment, in bytes. It equals the largest default quota for the cluster's state, because
+/// the pods of one node may read the whole state.
 const ASSIGNED_BYTES_MAX: usize = 2 << 30;
 
-/// The size in bytes at which a frame of held pods is full. Adding the largest pod and its status still stays below the
-/// frame limit.
+/// A frame of held pods is sent once it has this many bytes. Even if the last pod is as large as possible, the frame
+/// stays below its size limit.
 const HELD_FRAME_BYTES: usize = 1 << 20;
 
 /// The leader has sent a message.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ReceivedFromLeader {
-    /// The connection over which it came.
+    /// The connection on which the message arrived.
     pub session_id: SessionId,
     /// The message.
     pub message: ToNode,
@@ -81,7 +81,7 @@ pub struct SessionEnded {
     pub session_id: SessionId,
 }
 
-/// A leader polls its nodes. One that was silent for this long may no longer lead.
+/// A leader polls its nodes regularly. A leader that has sent nothing for this long may have lost its leadership.
 const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);
 
 /// The machine will be terminated at this time; `None` withdraws the announcement.
@@ -89,7 +89,7 @@ const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(2 * POLL_MS);
 #[rtype(result = "()")]
 pub struct Announced(pub Option<Instant>);
 
-/// The maximum number of unacknowledged descriptions to remember. A leader that is this far behind grants no leases.
+/// How many unacknowledged node descriptions are remembered. Acknowledging an older description grants no lease.
 const UNACKNOWLEDGED_MAX: usize = 64;
 
 /// The parts of the next assignment that have arrived.
@@ -101,7 +101,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// Whether the parts exceed the limits that a correct leader keeps.
+    /// Whether the parts are larger than any assignment from a correct leader.
     fn exceed_limits(&self) -> bool {
         self.upsert.len() > PODS_MAX || self.bytes > ASSIGNED_BYTES_MAX
     }
@@ -116,23 +116,23 @@ struct CurrentSession {
     leader: String,
     /// The range of this node's pods, as the leader knows it.
     pod_range: Option<String>,
-    /// When its last message arrived.
+    /// When the leader's last message arrived.
     last_received: Instant,
-    /// Dropping it ends the connection.
+    /// Sends messages to the leader. Dropping this sender ends the connection.
     answers: mpsc::Sender<ToLeader>,
     parts: Parts,
     /// The held pods and the termination notice were sent, so the next description opens the session.
     greeted: bool,
     opened: bool,
-    /// The leader has sent its full set, so it can use reports.
+    /// The leader has sent its full set of pods, so the leader is ready for reports about them.
     assigned: bool,
     /// The number of each description that was sent, with the time since boot just before it was sent.
     sent: VecDeque<(u64, Duration)>,
 }
 
-/// The actor. Invariants: the (epoch, term) of the current session never decreases, and its cluster never changes; at
-/// most one description is in progress for a session; messages and reports wait only while the agent reads an
-/// assignment.
+/// The actor. Invariants: the (epoch, term) of the current session never decreases, and the cluster never changes.
+/// A session has at most one description in progress. Messages and reports are queued only while the agent decodes
+/// an assignment.
 pub struct LeaderSession {
     id: PeerId,
     clock: Rc<dyn Clock>,
@@ -146,17 +146,17 @@ pub struct LeaderSession {
     describing: Option<SessionId>,
     /// The number of the last description.
     description_count: u64,
-    /// The agent is reading an assignment, which may take many seconds. Polls are answered meanwhile.
+    /// The agent is decoding an assignment, which may take many seconds. Polls are answered meanwhile.
     assigning: bool,
-    /// Messages from leaders that wait until the agent has finished reading.
+    /// Messages from leaders that wait until the agent has decoded the assignment.
     waiting: VecDeque<ReceivedFromLeader>,
-    /// Reports from the agent that wait until it has finished reading, by UID.
+    /// Reports that wait until the agent has decoded the assignment, by pod UID.
     waiting_reports: BTreeMap<String, PodReport>,
     /// The pods that this node must run, by UID, as they were last assigned.
     wanted_pods: BTreeMap<String, WireAssignment>,
-    /// The epoch of the leader that assigned them.
+    /// The epoch of the leader that assigned `wanted_pods`.
     assigned_epoch: u64,
-    /// The newest report of each of them, for the next leader.
+    /// The newest report about each wanted pod. A new leader receives all these reports.
     reports: BTreeMap<String, PodReport>,
     /// The last announcement about the machine's termination, if there was any. Every leader receives it.
     announced: Option<Announced>,
@@ -191,7 +191,7 @@ impl LeaderSession {
         }
     }
 
-    /// Records which pods are wanted, and drops the reports of others.
+    /// Updates `wanted_pods`, and drops the reports about pods that are no longer wanted.
     fn update_wanted(&mut self, full: bool, upsert: &[WireAssignment], remove: &[String]) {
         if full {
             self.wanted_pods.clear();
@@ -205,8 +205,8 @@ impl LeaderSession {
         self.reports.retain(|uid, _| wanted_pods.contains_key(uid));
     }
 
-    /// Sends a message to the leader. A full buffer means that the leader does not read: the session is closed, and the
-    /// next one begins with everything again.
+    /// Sends a message to the leader. If the buffer is full, the leader is not reading, so the session is closed.
+    /// The next session sends all information again.
     fn send(&mut self, message: ToLeader) {
         let Some(current) = &self.current else { return };
         if let Err(error) = current.answers.try_send(message) {
@@ -224,8 +224,8 @@ impl LeaderSession {
         self.update_wanted(assign.full, &assign.upsert, &assign.remove);
         if assign.full {
             if assign.epoch > self.assigned_epoch {
-                // The new epoch may not know that these pods were deleted, and may want them again. The agent reports
-                // again which ones are gone.
+                // The new epoch may not know that some pods were deleted, and may want those pods again. So drop the
+                // old "gone" reports. The agent sends new reports for the pods that are still gone.
                 self.reports.retain(|_, report| !report.gone);
             }
             self.assigned_epoch = assign.epoch;
@@ -263,7 +263,7 @@ impl LeaderSession {
         }
     }
 
-    /// Closes the session. The leader sends everything again in the next one.
+    /// Closes the session. The leader sends all pods again in the next session.
     fn close_session(&mut self, reason: &dyn std::fmt::Display) {
         tracing::warn!(%reason, "closing the session with the leader");
         self.current = None;
@@ -273,7 +273,7 @@ impl LeaderSession {
     fn check_parts_limits(&mut self) {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.parts.exceed_limits()) {
-            self.close_session(&"the leader assigns more than any node runs");
+            self.close_session(&"the leader's assignment is too large");
         }
     }
 
@@ -286,8 +286,8 @@ impl LeaderSession {
         }
     }
 
-    /// Sends the pods that leaders of earlier epochs assigned and that this node still has. These are the pods that
-    /// have a report and are not gone.
+    /// Sends the pods that leaders of earlier epochs assigned and that this node still has. The node has a pod if
+    /// there is a report about the pod, and the report does not say "gone".
     fn send_held(&mut self) {
         let held = self.wanted_pods.iter().filter_map(|(uid, pod)| {
             let report = self.reports.get(uid).filter(|report| !report.gone)?;
@@ -322,7 +322,7 @@ impl LeaderSession {
         self.send(ToLeader::Evicting(millis));
     }
 
-    /// Why a session is refused, if it is.
+    /// Returns the reason to refuse a new session; `None` if the session is accepted.
     fn refusal(&self, cluster: ClusterId, term: Term, to: PeerId) -> Option<&'static str> {
         if to != self.id {
             Some("another incarnation runs here")
@@ -348,8 +348,8 @@ impl LeaderSession {
         self.send_description(ctx);
     }
 
-    /// Asks the agent to describe the node, and sends the description. There is one such request at a time: an engine
-    /// that hangs delays a description, and it must not arrive after a later one.
+    /// Asks the agent to describe the node, and sends the description. Only one request runs at a time. Otherwise a
+    /// description that a hanging engine has delayed could arrive after a newer description.
     fn send_description(&mut self, ctx: &mut Context<Self>) {
         let Some(current) = &self.current else {
             return;
@@ -434,7 +434,7 @@ impl Handler<SessionOpened> for LeaderSession {
             assigned: false,
             sent: VecDeque::new(),
         });
-        // The leader's epoch has begun. If this node is still in an earlier epoch, it must move to this one.
+        // If this node is still in an earlier epoch, it must move to the leader's epoch.
         self.joiner.do_send(Adopt(cluster));
         self.joiner.do_send(SessionChanged(Some(leader.clone())));
         let session_id = self.next_session_id;
@@ -477,13 +477,13 @@ impl Handler<ReceivedFromLeader> for LeaderSession {
             return;
         };
         if current.last_received.elapsed() >= LEADER_SILENCE_TIMEOUT {
-            // While it had no leader, this node may have made a promise in a recovery.
+            // While this node had no leader, it may have promised a later epoch in a recovery. The joiner checks that.
             self.joiner.do_send(Adopt(current.cluster));
         }
         current.last_received = Instant::now();
         match message {
-            // If its polls are not answered, a leader closes the session, and begins the next one with the same
-            // assignment.
+            // Answer polls even during decoding. Otherwise the leader would close the session, and would send the same
+            // large assignment again in the next session.
             ToNode::Poll => self.send_description(ctx),
             message if self.assigning => {
                 self.queue_message(ReceivedFromLeader {

@@ -1,5 +1,5 @@
-//! [`TerminationWatcher`] asks the cloud every second whether this machine will be terminated. It informs the session with
-//! the leader, which tells the leader, and this node's membership keeper, which gives up leadership.
+//! [`TerminationWatcher`] asks the cloud every second whether this machine will be terminated. It informs two actors:
+//! the leader session forwards the notice to the leader, and the membership keeper gives up this node's leadership.
 //!
 //! Controllers read the announcement from the Node object and decide what to do. An operator's announcement
 //! (`kagero evict`) is written to the Node object without this actor.
@@ -16,7 +16,7 @@ use crate::actors::membership::leadership_transfer::{Leave, Leaving};
 use crate::actors::periodic::every;
 use crate::env::cloud::{Cloud, CloudError, Notice};
 
-/// How often the cloud is asked. Azure, AWS and GCP all answer locally and ask for no less.
+/// How often the cloud is polled. Azure, AWS and GCP answer from the local machine, and expect frequent polls.
 const POLL_INTERVAL_MS: u64 = 1_000;
 /// A deadline that moved by less than this counts as unchanged. The cloud reports the remaining time, so the computed
 /// deadline varies with the latency of each response.
@@ -27,7 +27,7 @@ const DEADLINE_TOLERANCE_MS: u64 = 2_000;
 #[rtype(result = "()")]
 struct Polled(Result<Option<Notice>, CloudError>);
 
-/// The check for remaining pods has finished. True if the cloud was informed that the node is drained.
+/// The attempt to acknowledge the termination has finished. True if the node was drained and the cloud was informed.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Acknowledged(bool);
@@ -40,22 +40,22 @@ enum Termination {
     Ends(Instant),
 }
 
-/// The actors that the watcher informs, and those that report whether this node is drained.
-pub struct Neighbours {
+/// The other parts of the node that the watcher informs or asks.
+pub struct Collaborators {
     /// Forwards the termination notice to the leader.
     pub leader_session: Recipient<Announced>,
     /// Reports whether pods are left.
     pub drained: Recipient<IsDrained>,
     /// Gives up leadership.
     pub membership: Recipient<Leave>,
-    /// Whether this node votes, or has volumes that are not saved yet.
+    /// Returns true while this node is a voter, or has volumes that are not saved yet.
     pub is_needed: Box<dyn Fn() -> bool>,
 }
 
 /// The actor. Invariant: `announced` is the status that the session and the membership keeper last received.
 pub struct TerminationWatcher {
     cloud: Rc<dyn Cloud>,
-    neighbours: Neighbours,
+    collaborators: Collaborators,
     announced: Termination,
     request_in_flight: bool,
     /// The last request to the cloud failed.
@@ -65,11 +65,11 @@ pub struct TerminationWatcher {
 }
 
 impl TerminationWatcher {
-    /// A watcher that begins when it is started.
-    pub fn new(cloud: Rc<dyn Cloud>, neighbours: Neighbours) -> Self {
+    /// Creates a watcher. Polling begins when the actor is started.
+    pub fn new(cloud: Rc<dyn Cloud>, collaborators: Collaborators) -> Self {
         Self {
             cloud,
-            neighbours,
+            collaborators,
             announced: Termination::NotPlanned,
             request_in_flight: false,
             is_failing: false,
@@ -94,14 +94,14 @@ impl TerminationWatcher {
             Termination::AtRisk => Leaving::AtRisk,
             Termination::Ends(_) => Leaving::Announced,
         };
-        self.neighbours.membership.do_send(Leave(leaving));
+        self.collaborators.membership.do_send(Leave(leaving));
         match (previous, status) {
             (_, Termination::Ends(deadline)) => {
-                self.neighbours
+                self.collaborators
                     .leader_session
                     .do_send(Announced(Some(deadline)));
             }
-            (Termination::Ends(_), _) => self.neighbours.leader_session.do_send(Announced(None)),
+            (Termination::Ends(_), _) => self.collaborators.leader_session.do_send(Announced(None)),
             _ => {}
         }
     }
@@ -109,11 +109,11 @@ impl TerminationWatcher {
     /// Informs the cloud that it may terminate this machine, once the node has no pods, no vote and no unsaved volume.
     /// The machine can then be restarted sooner. A voter without a replacement keeps running until the deadline.
     fn acknowledge(&mut self, ctx: &mut Context<Self>) {
-        if self.acknowledged || (self.neighbours.is_needed)() {
+        if self.acknowledged || (self.collaborators.is_needed)() {
             return;
         }
         self.acknowledged = true;
-        let (cloud, drained) = (self.cloud.clone(), self.neighbours.drained.clone());
+        let (cloud, drained) = (self.cloud.clone(), self.collaborators.drained.clone());
         let task = async move {
             if !drained.send(IsDrained).await.unwrap_or(false) {
                 return false;
@@ -155,7 +155,7 @@ impl Handler<Polled> for TerminationWatcher {
         let notice = match answer {
             Ok(notice) => notice,
             Err(error) => {
-                // An announcement stays valid. The error is logged once, not every second.
+                // Keep the last announcement. Log the error only once, and not every second.
                 if !std::mem::replace(&mut self.is_failing, true) {
                     tracing::warn!(%error, "cannot ask the cloud whether this machine will be evicted");
                 }
@@ -171,7 +171,7 @@ impl Handler<Polled> for TerminationWatcher {
                 self.announce(Termination::NotPlanned);
             }
             (_, Some(Notice::AtRisk)) => {
-                tracing::warn!("this machine may soon stand still or be evicted");
+                tracing::warn!("this machine may soon be paused or evicted");
                 self.announce(Termination::AtRisk);
             }
             (announced, Some(Notice::Ends { within })) => {
@@ -281,16 +281,16 @@ mod tests {
         let response = Rc::new(RefCell::new((Ok(None), 0)));
         let is_voter = Rc::new(RefCell::new(false));
         let is_voter_clone = is_voter.clone();
-        let neighbours = Neighbours {
+        let collaborators = Collaborators {
             leader_session: recorder.clone().recipient(),
             drained: recorder.clone().recipient(),
             membership: recorder.recipient(),
             is_needed: Box::new(move || *is_voter_clone.borrow()),
         };
-        TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), neighbours).start();
+        TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), collaborators).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
         sleep().await;
-        assert!(announcements.try_recv().is_err(), "nothing is announced");
+        assert!(announcements.try_recv().is_err(), "expected no announcement");
         response.borrow_mut().0 = Ok(Some(Termination::AtRisk));
         sleep().await;
         assert_eq!(leave_messages.try_recv(), Ok(Leaving::AtRisk));
@@ -301,26 +301,26 @@ mod tests {
         assert_eq!(announcements.recv().await, Some(Some(deadline)));
         assert!(started_at.elapsed() <= Duration::from_millis(POLL_INTERVAL_MS));
         sleep().await;
-        assert_eq!(response.borrow().1, 0, "pods are left");
+        assert_eq!(response.borrow().1, 0, "acknowledged although pods are left");
         *is_voter.borrow_mut() = true;
         *drained.borrow_mut() = true;
         sleep().await;
-        assert_eq!(response.borrow().1, 0, "the node still votes");
+        assert_eq!(response.borrow().1, 0, "acknowledged although the node votes");
         *is_voter.borrow_mut() = false;
         sleep().await;
-        assert_eq!(response.borrow().1, 1, "acknowledged once");
+        assert_eq!(response.borrow().1, 1, "expected one acknowledgement");
         response.borrow_mut().0 = Err(CloudError("busy".into()));
         sleep().await;
         assert!(
             announcements.try_recv().is_err(),
-            "the notice is sent only once"
+            "the notice should be sent only once"
         );
         response.borrow_mut().0 = Ok(None);
         assert_eq!(announcements.recv().await, Some(None));
         sleep().await;
         assert!(
             announcements.try_recv().is_err(),
-            "the withdrawal is sent only once"
+            "the withdrawal should be sent only once"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What `folders.rs` and `moves.rs` share: access to the cluster's state, to the disk and to the object store.
+//! Helpers for `folders.rs` and `moves.rs`: access to the cluster's state, to the disk and to the object store.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -36,12 +36,12 @@ pub struct Dependencies {
     pub submit: Recipient<Submit>,
     /// The clock for Events.
     pub clock: Rc<dyn Clock>,
-    /// For the names of Events.
+    /// Random numbers for the names of Events.
     pub entropy: Entropy,
 }
 
 impl Dependencies {
-    /// This node's copy of the state, once it has one. `None` if the node stops.
+    /// Waits until this node has a copy of the state, and returns the copy. Returns `None` if the node is stopping.
     pub(super) async fn view(&self) -> Option<View> {
         loop {
             match self.read.send(Read(Consistency::AtLeast(0))).await.ok()? {
@@ -61,7 +61,7 @@ impl Dependencies {
         serde_json::from_slice(&record.value).map_err(|error| error.to_string())
     }
 
-    /// Submits a write, and returns whether it was made. A missing object or a conflict is not an error.
+    /// Submits a write, and returns whether it was applied. A missing object or a conflict gives `Ok(false)`.
     pub(super) async fn submit(&self, request: crate::resource::Request) -> Result<bool, String> {
         let replies = self.submit.send(Submit(vec![request])).await;
         match replies.ok().and_then(|replies| replies.into_iter().next()) {

@@ -136,7 +136,7 @@ impl Environment {
     ) -> Result<(), ConfigError> {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         let mut add = |pair: Pair<'_>| {
-            if !pair.for_variables {
+            if !pair.is_valid_in_env {
                 return budget.count_skipped(pair.key);
             }
             let name = format!("{prefix}{}", pair.key);

@@ -280,7 +280,7 @@ impl<'a> Context<'a> {
 
     fn config_map_key(&self, name: &str, key: &str) -> Result<Vec<u8>, ConfigError> {
         let map = self.config_map(name)?;
-        let text = map.get(key).filter(|pair| pair.for_variables);
+        let text = map.get(key).filter(|pair| pair.is_valid_in_env);
         text.map(|text| text.value.to_vec())
             .ok_or_else(|| self.missing_key("ConfigMap", name, key))
     }

@@ -1,5 +1,7 @@
-//! Requests the certificates of this node's pods (`podCertificate`) from the leader, and passes them to the agent with
-//! the pods' tokens. Members do the same, so all nodes use one code path. `worker/renewal.rs` decides when.
+//! Requests the certificates of this node's pods (`podCertificate`) from the leader. The agent receives the
+//! certificates together with the pods' tokens.
+//!
+//! Workers and members both ask the leader, so there is only one code path. `worker/renewal.rs` decides when to ask.
 
 use actix::prelude::*;
 
@@ -11,7 +13,8 @@ use crate::actors::protocol::workers::{PodCertificateWish, PodName};
 use crate::agent::{Desired, Input, Uid};
 use crate::resource::pod_certificate::Verdict;
 
-/// The maximum number of requests per check. Each may need a new key, which takes a millisecond on Raft's thread.
+/// The maximum number of requests per check. A request may need a new key, and generating a key blocks the thread that
+/// also runs Raft for a millisecond.
 const REQUESTS_MAX: usize = 16;
 
 /// A certificate request to the leader has returned a result, or has failed.
@@ -19,38 +22,38 @@ const REQUESTS_MAX: usize = 16;
 #[rtype(result = "()")]
 pub(super) struct CertificateAnswered {
     uid: Uid,
-    source: u64,
+    source_id: u64,
     verdict: Option<Verdict>,
 }
 
 impl NodeAgent {
-    /// Asks for the certificates that are due, first for those that have waited longest.
+    /// Requests the certificates that are due, starting with the certificate that has been due longest.
     pub(super) fn ask_for_certificates(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.since_boot().as_secs() as i64;
-        let Some(maker) = &self.tokens.maker else {
+        let Some(issuer) = &self.tokens.issuer else {
             return;
         };
         let mut due = Vec::new();
         for (uid, pod) in &mut self.tokens.pods {
             let renewals = pod.certificates.values_mut();
             let renewals = renewals.filter(|renewal| renewal.due().is_some_and(|due| due <= now));
-            let key = pod.read.key();
+            let key = pod.data_key.key();
             due.extend(renewals.map(|renewal| (uid, key, renewal)));
         }
         due.sort_by_key(|(.., renewal)| renewal.due());
         for (uid, key, renewal) in due.into_iter().take(REQUESTS_MAX) {
-            let Some(stub) = renewal.begin_request(now, &maker.entropy) else {
+            let Some(stub) = renewal.begin_request(now, &issuer.entropy) else {
                 continue;
             };
-            let (uid, source, me) = (uid.clone(), renewal.source().id(), ctx.address());
+            let (uid, source_id, me) = (uid.clone(), renewal.source().id(), ctx.address());
             let pod = PodName {
                 namespace: key.namespace.clone(),
                 name: key.name.clone(),
                 uid: uid.clone(),
             };
             let stub = stub.into();
-            let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }));
-            let response = ask_leader(maker.leader.clone(), maker.rpc_client.clone(), call);
+            let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source: source_id, stub }));
+            let response = ask_leader(issuer.leader.clone(), issuer.rpc_client.clone(), call);
             ctx.spawn(actix::fut::wrap_future(async move {
                 let verdict = match response.await {
                     Some(Answer::PodCertificate(verdict)) => Some(verdict),
@@ -58,7 +61,7 @@ impl NodeAgent {
                 };
                 me.do_send(CertificateAnswered {
                     uid,
-                    source,
+                    source_id,
                     verdict,
                 });
             }));
@@ -73,7 +76,7 @@ impl Handler<CertificateAnswered> for NodeAgent {
         let Some(pod) = self.tokens.pods.get_mut(&answered.uid) else {
             return;
         };
-        let Some(renewal) = pod.certificates.get_mut(&answered.source) else {
+        let Some(renewal) = pod.certificates.get_mut(&answered.source_id) else {
             return;
         };
         let now = self.clock.since_boot().as_secs() as i64;
@@ -81,7 +84,7 @@ impl Handler<CertificateAnswered> for NodeAgent {
             return;
         }
         if let (Some(reason), Some(notes)) = (renewal.refusal(), &self.notes) {
-            let (key, signer) = (pod.read.key(), &renewal.source().signer_name);
+            let (key, signer) = (pod.data_key.key(), &renewal.source().signer_name);
             notes.do_send(PodNotes(vec![PodNote {
                 namespace: key.namespace.clone(),
                 name: key.name.clone(),
@@ -91,11 +94,11 @@ impl Handler<CertificateAnswered> for NodeAgent {
                 message: format!("the certificate of signer {signer:?} is not renewed: {reason}"),
             }]));
         }
-        // If the pod still waits for its first tokens, wait for them too. Otherwise it would start without tokens.
-        if pod.merged.is_some() && pod.merge_data() {
+        // Pass the certificate on only if the pod already has its tokens. Otherwise the pod would start without tokens.
+        if pod.merged_data.is_some() && pod.merge_data() {
             let desired = Desired {
                 leader_term: self.tokens.leader_term,
-                maps: vec![(pod.read.clone(), pod.merged.clone())],
+                maps: vec![(pod.data_key.clone(), pod.merged_data.clone())],
                 ..Desired::default()
             };
             self.step(Input::Desired(desired), ctx);

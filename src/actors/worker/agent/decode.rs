@@ -1,4 +1,5 @@
-//! Decodes an assignment for the agent. It may have many MB, so this runs on another thread than the node's own.
+//! Decodes an assignment: the pods that the leader wants this node to run, and the objects that those pods read.
+//! An assignment may have many MB, so decoding runs outside of the node's main thread.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ pub(super) fn total_bytes(maps: &[WireMap], pods: &[WireAssignment]) -> usize {
     maps.chain(pods).map(Bytes::len).sum()
 }
 
-/// Decodes everything.
+/// Decodes all objects and pods of an assignment.
 pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decoded {
     let mut decoded = Decoded::default();
     for WireMap { read, object } in maps {
@@ -51,8 +52,8 @@ pub(super) fn decode_all(maps: Vec<WireMap>, pods: Vec<WireAssignment>) -> Decod
     for assignment in pods {
         match serde_json::from_slice(&assignment.pod) {
             Ok(pod) => decoded.pods.push(DesiredPod::new(pod, assignment.fresh)),
-            // The node stays Ready, and its other pods start. Otherwise all its pods would be evicted, and the
-            // unreadable one would do the same to the next node.
+            // Skip only this pod, so that the node stays Ready. If the node failed instead, all its pods would be
+            // evicted, and the unreadable pod would then make the next node fail too.
             Err(error) => {
                 error!(uid = assignment.uid, %error, "an assigned pod cannot be read");
                 decoded.unreadable.push(assignment.uid);

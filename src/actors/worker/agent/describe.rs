@@ -11,10 +11,11 @@ use crate::actors::protocol::node_messages::{DescribeNode, NodeDescription};
 
 /// Time limit for the engine to report its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause between two measurements of the pods' usage, for each running pod. A measurement reads several files for
-/// each container. With up to 20 pods, every poll has one.
+/// The interval between two measurements of usage grows by this much for each running pod, because a measurement reads
+/// several files for each container. With up to 20 pods, usage is measured at every poll.
 const USAGE_INTERVAL_PER_POD: Duration = Duration::from_millis(90);
-/// The longest such pause. With a poll every 2 s, the pods are then measured every 10 s, as the kubelet does.
+/// The longest interval between measurements. The leader polls every 2 s, so usage is then measured every 10 s, as in
+/// the kubelet.
 const USAGE_INTERVAL_MAX: Duration = Duration::from_secs(9);
 
 impl Handler<DescribeNode> for NodeAgent {
@@ -47,7 +48,7 @@ impl Handler<DescribeNode> for NodeAgent {
         Box::pin(async move {
             let range_result = runtime.use_pod_range(request.pod_range.as_deref()).await;
             if let Err(error) = range_result {
-                // This error is more precise than the listing's error, which has the same cause.
+                // Listing containers fails for the same reason, but this error message is more precise.
                 description.problem = Some(error.to_string());
             }
             let version = tokio::time::timeout(VERSION_TIMEOUT, runtime.version());
@@ -55,7 +56,7 @@ impl Handler<DescribeNode> for NodeAgent {
                 should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
             let (version, usage) = futures::join!(version, OptionFuture::from(usage));
             description.wall_ms = Some(clock.wall().as_millisecond());
-            // These are only metrics: an engine that does not report them still runs pods.
+            // Ignore errors here: an engine that does not report usage can still run pods.
             let usage = usage.and_then(Result::ok).and_then(Result::ok);
             description.usage_missing = usage.is_none();
             description.usage = usage.unwrap_or_default();

@@ -1,5 +1,7 @@
-//! The agent's leases for unique pods. The session with the leader provides them, and the agent checks them more often
-//! than anything else. They are saved for the next process, so that a restart in place stops no pod.
+//! The agent's leases for unique pods. A unique pod, such as a StatefulSet's pod, may run on only one machine at a
+//! time, and must stop when its lease expires. The leader renews the leases, and the agent checks them frequently.
+//!
+//! The leases are saved for the next Kagero process on this machine, so that a restart of the process stops no pod.
 //!
 //! Saved leases are invalid after a reboot, because the containers no longer run and the clock has restarted. If leases
 //! cannot be saved, the next process stops the unique pods that it finds.
@@ -61,7 +63,7 @@ impl LeaseStore {
         }
         let boot = self.boot.clone();
         let saved = SavedLeases { boot, leases };
-        let bytes = serde_json::to_vec(&saved).expect("text and times serialise into memory");
+        let bytes = serde_json::to_vec(&saved).expect("serialising strings and times cannot fail");
         let result = self.checkpoint.put(&bytes);
         if let (Err(error), false) = (&result, self.has_failed) {
             warn!(%error, "cannot save the leases of unique pods: a restart of this process will stop these pods");
@@ -72,7 +74,7 @@ impl LeaseStore {
 }
 
 impl NodeAgent {
-    /// Takes over the leases of an earlier process, and saves its own for the next one.
+    /// Loads the leases that an earlier process saved in `lease_store`, and saves future leases there.
     #[must_use]
     pub fn with_leases(mut self, lease_store: LeaseStore) -> Self {
         self.agent.inherit_leases(lease_store.read());
@@ -133,7 +135,7 @@ mod tests {
         assert_eq!(
             lease_store("b").read(),
             Leases::new(),
-            "a reboot voids the leases"
+            "leases should be invalid after a reboot"
         );
         checkpoint.put(b"nonsense").unwrap();
         assert_eq!(lease_store("a").read(), Leases::new());

@@ -1,7 +1,7 @@
-//! Holds back the start of pods' networks until the NetworkPolicies are in force on this machine.
+//! Delays the start of pod sandboxes until the NetworkPolicies are enforced on this machine.
 //!
-//! A machine that has just started may get its pods from the leader before it has a copy of the state. These pods wait
-//! outside of the operation queue, so that they do not block other operations.
+//! A machine that has just started may get its pods from the leader before it has a copy of the state, which contains
+//! the policies. The starts wait outside of the operation queue, so that they do not block other operations.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,17 +9,18 @@ use std::time::Duration;
 use actix::prelude::*;
 use tokio::time::timeout;
 
-use super::{NodeAgent, Queued};
+use super::{NodeAgent, QueuedOperation};
 use crate::agent::{Failure, Input, Operation, Outcome};
 use crate::env::data_plane::DataPlane;
 
-/// How often the starts that wait are failed, so that their pods say why, and can be deleted. The agent tries them again.
+/// At this interval, all waiting starts are reported as failed. The pods then show why they wait, and can be deleted.
+/// The agent retries the failed starts.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The starts that wait, at most one for each pod.
+/// The sandbox starts that wait for the policies. Each pod has at most one waiting start.
 pub(super) struct HeldStarts {
     data_plane: Rc<dyn DataPlane>,
-    starts: Vec<Queued>,
+    starts: Vec<QueuedOperation>,
 }
 
 #[derive(Message)]
@@ -59,7 +60,7 @@ impl NodeAgent {
         ctx.spawn(waiting.into_actor(self));
     }
 
-    pub(super) fn queue_or_hold(&mut self, queued: Queued) {
+    pub(super) fn queue_or_hold(&mut self, queued: QueuedOperation) {
         let needs_policies =
             matches!(&queued.2, Operation::StartSandbox(spec) if !spec.host_network);
         match &mut self.held_starts {

@@ -9,8 +9,8 @@ use crate::actors::protocol::node_messages::PodNote;
 use crate::actors::worker::checks::check;
 use crate::agent::{Check, Input, Note, Probing, Verdict};
 
-/// The maximum number of concurrent probe commands. Each takes a few milliseconds of CPU. If a hundred started
-/// together, they would all time out, and healthy containers would be restarted.
+/// The maximum number of concurrent probe commands. Each command takes a few milliseconds of CPU. If a hundred commands
+/// started together, they would all time out, and healthy containers would be restarted.
 pub(super) const COMMANDS_MAX: usize = 8;
 
 #[derive(Message)]
@@ -28,7 +28,8 @@ impl NodeAgent {
         let (probe_permits, me) = (Rc::clone(&self.probe_permits), ctx.address());
         tokio::task::spawn_local(async move {
             tokio::time::sleep(delay).await;
-            // The timeout starts only when the command may run, because a busy node is not the container's fault.
+            // The probe's timeout starts only after the permit is acquired, so that a busy node does not fail the
+            // probe.
             let permit = match probing.check {
                 Check::Exec(_) => probe_permits.acquire().await.ok(),
                 _ => None,

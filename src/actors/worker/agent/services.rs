@@ -1,11 +1,11 @@
-//! Passes the list of Services to the agent, which puts them into the containers' environment variables.
+//! Passes the list of Services to the agent, which adds their addresses to the containers' environment variables.
 
 use actix::prelude::*;
 
 use super::NodeAgent;
 use crate::agent::ServiceLinks;
 
-/// These are all Services that have an address now.
+/// The Services have changed. The message contains all Services that have a cluster IP.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ServicesChanged(pub ServiceLinks);

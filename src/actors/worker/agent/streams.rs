@@ -13,7 +13,7 @@ use crate::env::exec::{AttachSpec, Exec, ExecError, ExecSpec};
 use crate::env::runtime::{LOG_PIECES_MAX, LogPieces, LogQuery};
 use crate::resource::Status;
 
-/// Time limit to open a log. It is shorter than the reader's own limit, so that the reader learns the reason.
+/// The timeout for opening a log. It is shorter than the caller's timeout, so that the caller receives a precise error.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl Handler<ReadLog> for NodeAgent {
@@ -129,7 +129,7 @@ fn bad_request(message: String) -> Status {
     Status::bad_request(message)
 }
 
-/// Turns a runtime's log into the API's stream, and cuts it after `limit_bytes`.
+/// Converts the runtime's log into the API's stream. The stream ends after `limit_bytes`.
 fn forward_log(mut pieces: LogPieces, options: &LogOptions) -> LogStream {
     let (sender, receiver) = tokio::sync::mpsc::channel(LOG_PIECES_MAX);
     let mut bytes_left = options.limit_bytes.unwrap_or(u64::MAX);

@@ -1,4 +1,4 @@
-//! Measures the machine's free resources, so that the agent can evict pods when they run low.
+//! Measures the machine's free resources ("supplies"), so that the agent can evict pods when a resource runs low.
 
 use std::rc::Rc;
 
@@ -12,7 +12,8 @@ use crate::agent::{Input, MEASURE_INTERVAL, Resource, Supplies};
 struct Measured(Supplies);
 
 impl NodeAgent {
-    /// Measures in the background, and begins again some time after the end: pods may have millions of files.
+    /// Starts a measurement in the background. The next measurement is scheduled only when this one has finished,
+    /// because a measurement can be slow: pods may have millions of files.
     pub(super) fn measure(&mut self, ctx: &mut Context<Self>) {
         let Some(machine) = self.machine.clone() else {
             return;

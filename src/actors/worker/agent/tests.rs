@@ -1,5 +1,6 @@
-//! Tests of the agent with engines that hang, are busy or fail. A hanging engine is detected, and used again once it
-//! responds. An operation that has waited for a busy engine starts only if it is still allowed.
+//! Tests of the agent with container engines that hang, are busy or fail. The agent must detect a hanging engine, and
+//! use the engine again when it responds. An operation that has waited in the queue may start only if it is still
+//! allowed.
 
 use std::cell::Cell;
 
@@ -58,7 +59,7 @@ fn pod(uid: &str, image: serde_json::Value) -> WireAssignment {
 }
 
 #[actix::test]
-async fn a_pod_that_cannot_be_read_keeps_no_other_from_running() {
+async fn an_unreadable_pod_does_not_block_other_pods() {
     tokio::time::pause();
     let agent = agent(&Rc::default());
     let active_pods = async || {
@@ -90,7 +91,7 @@ async fn a_pod_that_cannot_be_read_keeps_no_other_from_running() {
     };
     agent.send(delta).await.unwrap().unwrap();
     assert_eq!(active_pods().await, 2);
-    // An earlier version of the pod could be read and runs; it is not stopped.
+    // An earlier, readable version of pod "b" is running. The unreadable update does not stop the pod.
     agent
         .send(assign(vec![bad("b"), good("c")]))
         .await
@@ -109,7 +110,7 @@ async fn a_hanging_listing_times_out_and_is_retried() {
     tokio::time::sleep(LIST_TIMEOUT + TICK_INTERVAL).await;
     delay.set(Duration::ZERO);
     let problem = agent.send(DescribeNode::default()).await.unwrap().problem;
-    let problem = problem.expect("the engine did not list");
+    let problem = problem.expect("the hanging listing should be reported");
     assert!(problem.contains("no list within 30 s"), "{problem}");
     tokio::time::sleep(LIST_TIMEOUT + 2 * RELIST_INTERVAL).await;
     assert_eq!(
@@ -118,9 +119,9 @@ async fn a_hanging_listing_times_out_and_is_retried() {
     );
 }
 
-/// The engine is busy with other pods. The last pod's turn comes when its lease has ended.
+/// The engine is busy with other pods. When the unique pod reaches the front of the queue, its lease has expired.
 #[actix::test]
-async fn a_unique_pod_whose_turn_comes_after_its_lease_does_not_start() {
+async fn a_unique_pod_does_not_start_if_its_lease_expires_in_the_queue() {
     tokio::time::pause();
     let mut runtime = IdleRuntime::new(Rc::default());
     runtime.sandbox_start_delay = Some(LEASE + Duration::from_secs(1));
@@ -155,10 +156,10 @@ async fn a_unique_pod_whose_turn_comes_after_its_lease_does_not_start() {
     assert_eq!(started_sandboxes.borrow().len(), OPERATIONS_MAX);
     tokio::time::sleep(2 * LEASE).await;
     let has_started = || started_sandboxes.borrow().iter().any(|uid| uid == "z");
-    assert!(!has_started(), "its lease has ended, so it must not start");
+    assert!(!has_started(), "the pod should not start without a lease");
     agent.send(lease()).await.unwrap();
     tokio::time::sleep(TICK_INTERVAL).await;
-    assert!(has_started(), "with a new lease it may start");
+    assert!(has_started(), "the pod should start with a new lease");
 }
 
 #[actix::test]
@@ -176,7 +177,7 @@ async fn a_node_is_ready_even_if_its_engine_reports_no_usage() {
 }
 
 #[actix::test]
-async fn pods_whose_sandboxes_never_start_keep_no_others_from_starting() {
+async fn pods_with_hanging_sandboxes_do_not_block_other_pods() {
     tokio::time::pause();
     let runtime = IdleRuntime::new(Rc::default());
     let started_sandboxes = Rc::clone(&runtime.started_sandboxes);
@@ -197,8 +198,8 @@ async fn pods_whose_sandboxes_never_start_keep_no_others_from_starting() {
     assert_eq!(started_sandboxes.borrow().len(), 2 * OPERATIONS_MAX);
 }
 
-/// The pod has the maximum number of containers, and the first half of them have finished. With a quadratic algorithm,
-/// each step would take seconds.
+/// The pod has the maximum number of containers, and all its init containers have finished. With a quadratic algorithm,
+/// each step of the agent would take seconds.
 #[actix::test]
 async fn the_status_of_a_large_pod_is_computed_quickly() {
     const CONTAINERS: usize = 256;

@@ -1,8 +1,9 @@
 //! [`Tokens`] creates the service account tokens of this node's pods, and looks up the cluster-scoped objects that the
-//! pods read. It passes both to the agent as if the leader had sent them.
+//! pods read. The agent receives the tokens and the objects in the same form as a Secret from the leader.
 //!
-//! Each member has the cluster's secret and signs its own tokens, so a new leader does not have to sign thousands at
-//! once. A node without a replica requests them from its leader. Tokens are cached until they must be renewed.
+//! Each member has the cluster's secret and signs the tokens of its own pods, so a new leader does not have to sign
+//! thousands of tokens at once. A node without a replica of the state requests the tokens from the leader.
+//! Tokens are cached until they must be renewed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,22 +34,22 @@ use crate::resource::node_reads::{NodeObjects, NodeReads};
 use crate::resource::pod_certificate::carrier;
 use crate::store::View;
 
-/// How often to check whether tokens are due. A pod waits for its first tokens until this node has seen its service
-/// account.
+/// How often to check whether tokens are due. A new pod gets its first tokens at the first check after this node has
+/// received the pod's service account.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay before requesting tokens again, if the leader signed with an older secret than this node knows.
+/// The delay before requesting tokens again, if the leader signed them with a cluster secret that is being replaced.
 const RETRY_DELAY_SECONDS: i64 = 60;
 
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is needed to make tokens.
-pub struct TokenMaker {
+/// Signs tokens on this node, or requests them from the leader.
+pub struct TokenIssuer {
     /// Signs the tokens.
     pub signer: Signer,
-    /// The state, with the accounts.
-    pub known: watch::Receiver<Option<ClusterView>>,
+    /// This node's replica of the state, which contains the service accounts.
+    pub cluster_view: watch::Receiver<Option<ClusterView>>,
     /// The partial state that this node has if it has no replica.
     pub followed: watch::Receiver<Option<View>>,
     /// Generates token ids.
@@ -69,26 +70,29 @@ pub(super) struct TokensAnswered {
 
 /// The tokens, certificates and cluster-scoped objects of one pod.
 pub(super) struct PodData {
-    pub(super) read: Read,
+    /// The key under which the agent stores `merged_data`.
+    pub(super) data_key: Read,
     tokens: Option<PodTokens>,
-    signed: BTreeMap<String, ByteString>,
+    signed_tokens: BTreeMap<String, ByteString>,
     /// When new tokens must be made, in seconds since 1970.
     due: i64,
-    /// The cluster secret that signed the tokens. If it changes, they are renewed at once, as they expire with it.
+    /// The fingerprint of the cluster secret that signed the tokens. Tokens become invalid together with their secret,
+    /// so they are renewed as soon as the secret changes.
     secret: Option<String>,
     /// A request for the tokens is in flight to the leader.
     is_requested: bool,
     reads: Option<NodeReads>,
     cluster_objects: Option<BTreeMap<String, ByteString>>,
-    /// The pod's certificates, by the ids of their sources. `certificates.rs` requests them.
+    /// The pod's certificates, by the id of their `podCertificate` source. `certificates.rs` requests the certificates.
     pub(super) certificates: BTreeMap<u64, Renewal>,
-    pub(super) merged: Option<Arc<Data>>,
+    /// The tokens, certificates and cluster-scoped objects in one map; `None` until the pod has its first tokens.
+    pub(super) merged_data: Option<Arc<Data>>,
 }
 
 /// The tokens and cluster-scoped objects of all pods on this node.
 #[derive(Default)]
 pub(super) struct Tokens {
-    pub(super) maker: Option<TokenMaker>,
+    pub(super) issuer: Option<TokenIssuer>,
     pub(super) pods: BTreeMap<Uid, PodData>,
     objects: NodeObjects,
     /// The term of the leader that assigned these pods.
@@ -96,9 +100,9 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
-    pub(super) fn new(maker: TokenMaker) -> Self {
+    pub(super) fn new(issuer: TokenIssuer) -> Self {
         Self {
-            maker: Some(maker),
+            issuer: Some(issuer),
             ..Self::default()
         }
     }
@@ -109,10 +113,10 @@ impl Tokens {
         self.refresh_objects();
         for uid in &desired.remove {
             if let Some(pod) = self.pods.remove(uid) {
-                desired.maps.push((pod.read, None));
+                desired.maps.push((pod.data_key, None));
             }
         }
-        let mut before = if desired.full {
+        let mut previous_pods = if desired.full {
             std::mem::take(&mut self.pods)
         } else {
             BTreeMap::new()
@@ -127,15 +131,15 @@ impl Tokens {
             else {
                 continue;
             };
-            let existing = self.pods.remove(uid).or_else(|| before.remove(uid));
+            let existing = self.pods.remove(uid).or_else(|| previous_pods.remove(uid));
             let existing =
                 existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
             let has_ended = is_terminated(pod);
             let mut pod = existing.unwrap_or_else(|| PodData {
-                read: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
+                data_key: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
                 tokens,
-                signed: BTreeMap::new(),
+                signed_tokens: BTreeMap::new(),
                 due: 0,
                 secret: None,
                 is_requested: false,
@@ -144,29 +148,29 @@ impl Tokens {
                 certificates: carrier::sources(pod)
                     .map(|source| (source.id(), Renewal::new(source)))
                     .collect(),
-                merged: None,
+                merged_data: None,
             });
             if has_ended {
                 // The leader would reject these certificate requests.
                 pod.certificates.clear();
             }
-            pod.refresh(self.maker.as_mut(), &self.objects, now);
-            desired.maps.push((pod.read.clone(), pod.merged.clone()));
+            pod.refresh(self.issuer.as_mut(), &self.objects, now);
+            desired.maps.push((pod.data_key.clone(), pod.merged_data.clone()));
             self.pods.insert(uid.clone(), pod);
         }
     }
 
-    /// Reads the changes in this node's copy of the state. After a change, all pods that read it are checked again.
+    /// Updates `objects` from this node's copy of the state. After a change, each pod must look up its objects again.
     fn refresh_objects(&mut self) {
-        let Some(maker) = &self.maker else {
+        let Some(issuer) = &self.issuer else {
             return;
         };
-        let replica = maker
-            .known
+        let replica = issuer
+            .cluster_view
             .borrow()
             .as_ref()
             .map(|replica| replica.view.clone());
-        let view = replica.or_else(|| maker.followed.borrow().clone());
+        let view = replica.or_else(|| issuer.followed.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
                 pod.cluster_objects = None;
@@ -181,8 +185,8 @@ impl Tokens {
         }
         let mut maps = Vec::new();
         for pod in self.pods.values_mut() {
-            if pod.refresh(self.maker.as_mut(), &self.objects, now) {
-                maps.push((pod.read.clone(), pod.merged.clone()));
+            if pod.refresh(self.issuer.as_mut(), &self.objects, now) {
+                maps.push((pod.data_key.clone(), pod.merged_data.clone()));
             }
         }
         (!maps.is_empty()).then(|| Desired {
@@ -197,7 +201,7 @@ impl PodData {
     /// Renews the pod's data if it is due. Returns false if nothing has changed.
     fn refresh(
         &mut self,
-        maker: Option<&mut TokenMaker>,
+        issuer: Option<&mut TokenIssuer>,
         objects: &NodeObjects,
         now: Timestamp,
     ) -> bool {
@@ -210,13 +214,13 @@ impl PodData {
             self.cluster_objects = Some(objects.find(reads));
             has_changed = true;
         }
-        let secret = maker.as_ref().and_then(|maker| maker.signer.fingerprint());
+        let secret = issuer.as_ref().and_then(|issuer| issuer.signer.fingerprint());
         if self.is_due(now, secret.as_ref()) {
             // This node's copy of the state may not have the account yet. The next check retries.
-            let Some((signed, due)) = self.sign(maker, now) else {
+            let Some((signed_tokens, due)) = self.sign(issuer, now) else {
                 return false;
             };
-            (self.signed, self.due, self.secret) = (signed, due, secret);
+            (self.signed_tokens, self.due, self.secret) = (signed_tokens, due, secret);
             has_changed = true;
         }
         has_changed && self.merge_data()
@@ -234,7 +238,7 @@ impl PodData {
             cluster_objects.chain(self.certificates.values().flat_map(Renewal::data));
         let secret = Secret {
             data: Some(
-                self.signed
+                self.signed_tokens
                     .clone()
                     .into_iter()
                     .chain(cluster_objects)
@@ -242,37 +246,37 @@ impl PodData {
             ),
             ..Secret::default()
         };
-        let merged: Data = secret.into();
-        let is_same = self.merged.as_deref() == Some(&merged);
-        self.merged = Some(Arc::new(merged));
+        let merged_data: Data = secret.into();
+        let is_same = self.merged_data.as_deref() == Some(&merged_data);
+        self.merged_data = Some(Arc::new(merged_data));
         !is_same
     }
 
-    /// New tokens, and when the next are due. `None` while there is no account.
+    /// Returns new tokens and the time at which to renew them. Returns `None` if this node cannot sign them now.
     fn sign(
         &self,
-        maker: Option<&mut TokenMaker>,
+        issuer: Option<&mut TokenIssuer>,
         now: Timestamp,
     ) -> Option<(BTreeMap<String, ByteString>, i64)> {
         let no_tokens = || Some((BTreeMap::new(), i64::MAX));
-        let (Some(tokens), Some(maker)) = (&self.tokens, maker) else {
+        let (Some(tokens), Some(issuer)) = (&self.tokens, issuer) else {
             return no_tokens();
         };
-        if maker.signer.is_worker() {
+        if issuer.signer.is_worker() {
             // Without a replica, this node requests the tokens from the leader.
             return None;
         }
-        if maker.signer.keys().is_none() {
+        if issuer.signer.keys().is_none() {
             // The cluster has no secret, so there are no tokens to wait for.
             return no_tokens();
         }
         let claims = {
-            let known = maker.known.borrow();
-            let view = known.as_ref().map(|known| &known.view)?;
-            tokens.claims(view, now, &mut maker.entropy)?
+            let cluster_view = issuer.cluster_view.borrow();
+            let view = cluster_view.as_ref().map(|cluster_view| &cluster_view.view)?;
+            tokens.claims(view, now, &mut issuer.entropy)?
         };
         let due = now.as_second() + tokens.renewal_seconds();
-        Some((into_file_contents(maker.signer.sign(claims)?), due))
+        Some((into_file_contents(issuer.signer.sign(claims)?), due))
     }
 }
 
@@ -316,18 +320,19 @@ impl NodeAgent {
         self.ask_for_certificates(ctx);
     }
 
-    /// Asks the leader for the tokens that are due, if this node cannot make them.
+    /// Asks the leader for the tokens that are due. Does nothing if this node has a replica, and so signs tokens
+    /// itself.
     pub(super) fn ask_for_tokens(&mut self, ctx: &mut Context<Self>) {
         let now = self.clock.wall();
-        let Some(maker) = &self.tokens.maker else {
+        let Some(issuer) = &self.tokens.issuer else {
             return;
         };
-        if maker.known.borrow().is_some() {
+        if issuer.cluster_view.borrow().is_some() {
             return;
         }
-        let secret = maker.signer.fingerprint();
+        let secret = issuer.signer.fingerprint();
         for (uid, pod) in &mut self.tokens.pods {
-            let Read::Tokens(key) = &pod.read else {
+            let Read::Tokens(key) = &pod.data_key else {
                 continue;
             };
             if pod.tokens.is_none() || pod.is_requested || !pod.is_due(now, secret.as_ref()) {
@@ -340,8 +345,8 @@ impl NodeAgent {
                 uid: uid.clone(),
             };
             let response = ask_leader(
-                maker.leader.clone(),
-                maker.rpc_client.clone(),
+                issuer.leader.clone(),
+                issuer.rpc_client.clone(),
                 Call::GetTokens(name),
             );
             let (uid, me) = (uid.clone(), ctx.address());
@@ -362,15 +367,15 @@ impl Handler<TokensAnswered> for NodeAgent {
 
     fn handle(&mut self, TokensAnswered { uid, tokens }: TokensAnswered, ctx: &mut Self::Context) {
         let now = self.clock.wall();
-        let maker = self.tokens.maker.as_ref();
-        let secret = maker.and_then(|maker| maker.signer.fingerprint());
+        let issuer = self.tokens.issuer.as_ref();
+        let secret = issuer.and_then(|issuer| issuer.signer.fingerprint());
         let Some(pod) = self.tokens.pods.get_mut(&uid) else {
             return;
         };
         pod.is_requested = false;
-        if let (Some(signed), Some(wanted)) = (tokens, &pod.tokens) {
-            // While the secret is being replaced, this node may know the new one before its leader does.
-            let signer = signed
+        if let (Some(signed_tokens), Some(wanted)) = (tokens, &pod.tokens) {
+            // During a rotation of the cluster secret, this node may know the new secret before the leader does.
+            let signer = signed_tokens
                 .values()
                 .next()
                 .and_then(|token| signer_fingerprint(token));
@@ -382,11 +387,11 @@ impl Handler<TokensAnswered> for NodeAgent {
             };
             pod.due = now.as_second() + seconds;
             pod.secret = secret;
-            pod.signed = into_file_contents(signed);
+            pod.signed_tokens = into_file_contents(signed_tokens);
             pod.merge_data();
             let desired = Desired {
                 leader_term: self.tokens.leader_term,
-                maps: vec![(pod.read.clone(), pod.merged.clone())],
+                maps: vec![(pod.data_key.clone(), pod.merged_data.clone())],
                 ..Desired::default()
             };
             self.step(Input::Desired(desired), ctx);
@@ -398,20 +403,20 @@ impl Handler<TokensAnswered> for NodeAgent {
 mod tests {
     use super::*;
 
-    /// Tokens of the old secret become invalid with it, although a pod's token may have a lifetime of a year.
+    /// A token may have a lifetime of a year, but it becomes invalid as soon as the secret that signed it is removed.
     #[test]
     fn tokens_are_due_when_the_secret_is_replaced() {
         let pod = PodData {
-            read: Read::Tokens(ObjectKey::new("a".to_owned(), "b".to_owned())),
+            data_key: Read::Tokens(ObjectKey::new("a".to_owned(), "b".to_owned())),
             tokens: None,
-            signed: BTreeMap::new(),
+            signed_tokens: BTreeMap::new(),
             due: i64::MAX,
             secret: Some("old".to_owned()),
             is_requested: false,
             reads: None,
             cluster_objects: None,
             certificates: BTreeMap::new(),
-            merged: None,
+            merged_data: None,
         };
         let is_due = |secret: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&secret.to_owned()));
         assert!(!is_due("old") && is_due("new"));

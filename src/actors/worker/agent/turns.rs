@@ -3,21 +3,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::Queued;
+use super::QueuedOperation;
 use crate::agent::{Operation, Uid};
 
-/// The queue. Invariant: `order` names the pods of `queued`, each once, and none of them has an empty queue.
+/// The queue. Invariants: `order` contains each key of `queued` exactly once, and no queue in `queued` is empty.
 #[derive(Default)]
 pub(super) struct FairQueue {
     order: VecDeque<Uid>,
     queued: BTreeMap<Uid, VecDeque<(u64, Operation)>>,
-    /// Operations that are overdue and have not ended, by pod.
+    /// For each pod, the number of its operations that are overdue (have taken too long) and are still running.
     overdue: BTreeMap<Uid, usize>,
 }
 
 impl FairQueue {
-    /// Queues an operation behind the others of its pod.
-    pub(super) fn push(&mut self, (ticket, uid, operation): Queued) {
+    /// Adds an operation to the end of its pod's queue.
+    pub(super) fn push(&mut self, (ticket, uid, operation): QueuedOperation) {
         let pod_queue = self.queued.entry(uid.clone()).or_default();
         if pod_queue.is_empty() {
             self.order.push_back(uid);
@@ -26,7 +26,7 @@ impl FairQueue {
     }
 
     /// Returns the next operation. A pod with an overdue operation is skipped until that operation has ended.
-    pub(super) fn pop(&mut self) -> Option<Queued> {
+    pub(super) fn pop(&mut self) -> Option<QueuedOperation> {
         let mut pods = self.order.iter();
         let next = pods.position(|uid| !self.overdue.contains_key(uid))?;
         let uid = self.order.remove(next)?;
@@ -40,7 +40,7 @@ impl FairQueue {
         Some((ticket, uid, operation))
     }
 
-    /// An operation of this pod has taken too long, and continues.
+    /// Records that an operation of this pod has taken too long and is still running.
     pub(super) fn on_overdue(&mut self, uid: &Uid) {
         *self.overdue.entry(uid.clone()).or_default() += 1;
     }
@@ -75,7 +75,7 @@ mod tests {
         queue.on_overdue(&a);
         assert_eq!([Some(4), None], [(); 2].map(|()| next(&mut queue)));
         queue.on_overdue_ended(&a);
-        assert_eq!(next(&mut queue), None, "a second operation still hangs");
+        assert_eq!(next(&mut queue), None, "pod a should still be skipped");
         queue.on_overdue_ended(&a);
         let rest = [Some(1), Some(2), None];
         assert_eq!(rest, [(); 3].map(|()| next(&mut queue)));

@@ -1,5 +1,5 @@
-//! Passes an assignment to the agent. Reading a large one takes many seconds. Meanwhile polls are answered, and all
-//! messages that must not overtake the assignment are queued.
+//! Passes an assignment (the pods to run) to the agent. Decoding a large assignment takes many seconds. Meanwhile the
+//! leader's polls are answered, and all messages that must be handled after the assignment are queued.
 
 use actix::prelude::*;
 
@@ -9,20 +9,21 @@ use crate::actors::protocol::node_messages::{
 };
 use crate::actors::protocol::wire::ToLeader;
 
-/// The maximum number of notes in one message. It is only reached if many pods fail at the same moment.
+/// The maximum number of notes (pod Events) in one message. The limit is only reached if many pods fail at once.
 const NOTES_MAX: usize = 256;
-/// The maximum number of leader messages queued while the agent reads an assignment. It is twice the number of frames
-/// of the largest assignment.
+/// The maximum number of leader messages that are queued while the agent decodes an assignment. The largest assignment
+/// needs half as many messages.
 const WAITING_MAX: usize = 4_096;
 
-/// Asks whether none of the pods that the leader assigned is left on this node. False before the first assignment.
+/// Asks whether all pods that the leader assigned are gone from this node. The answer is false before the first
+/// assignment.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub struct IsDrained;
 
 impl LeaderSession {
-    /// Passes an assignment to the agent. Until the agent has accepted it, the next assignment and the agent's reports
-    /// are queued.
+    /// Passes an assignment to the agent. Until the agent has accepted this assignment, later assignments and the
+    /// agent's reports are queued.
     pub(super) fn assign(
         &mut self,
         session_id: SessionId,
@@ -36,7 +37,7 @@ impl LeaderSession {
             match accepted.unwrap_or(Err(AssignRefused::Stopped)) {
                 Ok(()) => this.on_assigned(session_id, &assign),
                 Err(refused) if this.is_current(session_id) => this.close_session(&refused),
-                // Another session was opened since, and in that one the leader sends everything.
+                // A newer session is open, and the leader sends all pods again in that session.
                 Err(_) => {}
             }
             this.process_queued(ctx);
@@ -44,7 +45,7 @@ impl LeaderSession {
         ctx.spawn(accepted);
     }
 
-    /// Queues a message until the agent has taken the assignment that it is reading.
+    /// Queues a message until the agent has decoded the current assignment.
     pub(super) fn queue_message(&mut self, message: ReceivedFromLeader) {
         self.waiting.push_back(message);
         if self.waiting.len() > WAITING_MAX {
@@ -53,7 +54,7 @@ impl LeaderSession {
         }
     }
 
-    /// Handles the waiting messages, up to the next assignment.
+    /// Handles the queued reports and messages. Stops when a message starts another assignment.
     fn process_queued(&mut self, ctx: &mut Context<Self>) {
         let reports: Vec<_> = std::mem::take(&mut self.waiting_reports)
             .into_values()
@@ -69,7 +70,7 @@ impl LeaderSession {
         }
     }
 
-    /// Sends Events about pods to the leader. Without a leader they are dropped.
+    /// Sends Events about pods to the leader. If there is no leader, the Events are dropped.
     fn on_notes(&mut self, mut notes: Vec<PodNote>) {
         let current = self.current.as_ref();
         if current.is_some_and(|current| current.assigned) {

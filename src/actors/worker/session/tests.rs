@@ -1,4 +1,4 @@
-//! Tests of which leaders a node accepts, and of the order of its descriptions.
+//! Tests of a node's session: which leaders the node accepts, and what the node sends to them in which order.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -112,12 +112,12 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let cases = [
-        ("the first", 1, 5, OWN_ID, true),
+        ("the first leader", 1, 5, OWN_ID, true),
         ("an older leader", 1, 4, OWN_ID, false),
-        ("another incarnation's", 1, 6, PeerId(2), false),
-        ("another cluster's", 2, 6, OWN_ID, false),
-        ("the same again", 1, 5, OWN_ID, true),
-        ("a newer one", 1, 6, OWN_ID, true),
+        ("for another process", 1, 6, PeerId(2), false),
+        ("from another cluster", 2, 6, OWN_ID, false),
+        ("the same leader again", 1, 5, OWN_ID, true),
+        ("a newer leader", 1, 6, OWN_ID, true),
     ];
     for (what, cluster, term, to, is_accepted) in cases {
         let (_, mut from_node) = open(&session, cluster, term, to).await;
@@ -131,13 +131,13 @@ async fn only_the_newest_leader_of_its_own_cluster_is_obeyed() {
             assert!(matches!(answer, Some(ToLeader::Refused(_))), "{what}");
             assert!(
                 from_node.recv().await.is_none(),
-                "{what}: the connection ends"
+                "{what}: the connection should end"
             );
         }
     }
 }
 
-/// A later epoch outranks all terms of an earlier one, however high they were.
+/// A leader of a later epoch wins over a leader of an earlier epoch, even if the earlier leader has a higher term.
 #[actix::test]
 async fn a_later_epoch_is_obeyed_and_an_earlier_one_refused() {
     tokio::time::pause();
@@ -171,7 +171,7 @@ fn assignment(uid: &str) -> WireAssignment {
     }
 }
 
-/// What a node sends when a leader opens a session, up to `Opened`.
+/// Opens a session as a leader of `epoch`. Returns the session's id, and the held pods that the node reports.
 async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (SessionId, Vec<HeldPod>) {
     let cluster = ClusterId { id: 1, epoch };
     let (session_id, mut from_node) = open_with_cluster(session, cluster, 1, OWN_ID).await;
@@ -185,7 +185,7 @@ async fn open_and_collect(session: &Addr<LeaderSession>, epoch: u64) -> (Session
     }
 }
 
-/// A leader's full set.
+/// A message in which a leader assigns its full set of pods.
 fn assign(session_id: SessionId, uids: &[&str]) -> ReceivedFromLeader {
     ReceivedFromLeader {
         session_id,
@@ -197,7 +197,7 @@ fn assign(session_id: SessionId, uids: &[&str]) -> ReceivedFromLeader {
     }
 }
 
-/// A later epoch may begin with a state from before a deletion. For that epoch, the deleted pod is not gone.
+/// A later epoch may begin with a state from before a pod was deleted. In that epoch, the pod still exists.
 #[actix::test]
 async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
     tokio::time::pause();
@@ -228,8 +228,8 @@ async fn an_old_gone_report_is_not_sent_to_a_later_epoch() {
     }
 }
 
-/// A recovered store may not have the pods that this node runs. Every leader receives them until one has sent its
-/// assignment.
+/// A recovered store may lack pods that this node runs. The node reports these "held" pods to every leader of the new
+/// epoch, until a leader has sent an assignment.
 #[actix::test]
 async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
     tokio::time::pause();
@@ -243,7 +243,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
     let reports = vec![report("a", false), report("gone", true)];
     session.send(PodReports(reports)).await.unwrap();
     let (_, held) = open_and_collect(&session, 0).await;
-    assert!(held.is_empty(), "a leader of the same epoch knows the pods");
+    assert!(held.is_empty(), "expected no held pods in the same epoch");
     for _ in 0..2 {
         let (_, held) = open_and_collect(&session, 1).await;
         let expected = HeldPod {
@@ -252,7 +252,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
             status: "status of a".into(),
             seal: bytes::Bytes::new(),
         };
-        assert_eq!(held, [expected], "only reported, existing pods are held");
+        assert_eq!(held, [expected], "only reported, existing pods should be held");
     }
     let (session_id, _) = open_and_collect(&session, 1).await;
     session.send(assign(session_id, &["a"])).await.unwrap();
@@ -260,7 +260,7 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
     assert!(held.is_empty());
 }
 
-/// The leader believes that the refused pods are assigned, so it must send everything again.
+/// The leader believes that the node has accepted the pods. Ending the session makes the leader send all pods again.
 #[actix::test]
 async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
     tokio::time::pause();
@@ -298,13 +298,13 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         .send(PodReports(vec![report("a", false)]))
         .await
         .unwrap();
-    assert!(from_node.recv().await.is_none(), "the connection ends");
+    assert!(from_node.recv().await.is_none(), "the connection should end");
     let (_, held) = open_and_collect(&session, 1).await;
-    assert!(held.is_empty(), "the assignment was never accepted");
+    assert!(held.is_empty(), "refused pods should not be held");
 }
 
 #[actix::test]
-async fn more_pods_than_any_node_runs_end_the_session() {
+async fn an_assignment_with_too_many_pods_ends_the_session() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
@@ -323,7 +323,7 @@ async fn more_pods_than_any_node_runs_end_the_session() {
 }
 
 #[actix::test]
-async fn a_newer_session_ends_the_older_ones_connection() {
+async fn a_new_session_closes_the_connection_of_the_old_session() {
     tokio::time::pause();
     let session = session(&Rc::default());
     let (_, mut older) = open(&session, 1, 1, OWN_ID).await;
@@ -344,7 +344,7 @@ async fn a_late_description_does_not_overtake_a_later_one() {
         session_id,
         message: ToNode::Poll,
     };
-    // The engine hangs until the agent gives up, and answers again meanwhile.
+    // The first request hangs until the agent's timeout. The engine would answer later requests at once.
     delay.set(Duration::from_secs(3_600));
     session.send(poll()).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -392,7 +392,8 @@ async fn every_leader_receives_a_termination_notice_and_its_withdrawal() {
     ));
 }
 
-/// The leader's wait starts when it receives the node's message, which may have been delayed for longer than a lease.
+/// The node's reply may be delayed for longer than a lease lasts. The node must still stop its pods before the leader
+/// gives them away, so the node counts the lease from the moment at which it sent the reply.
 #[actix::test]
 async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     tokio::time::pause();
@@ -434,7 +435,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     };
     deliver(acknowledged).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(checkpoint.get(), None, "the lease had expired on arrival");
+    assert_eq!(checkpoint.get(), None, "an expired lease was saved");
     deliver(ToNode::Poll).await;
     let second = loop {
         if let Some(ToLeader::Alive(node)) = from_node.recv().await {
@@ -447,7 +448,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     };
     deliver(never_sent).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(checkpoint.get(), None, "that description was never sent");
+    assert_eq!(checkpoint.get(), None, "a lease with an unknown number was saved");
     deliver(ToNode::Poll).await;
     let third = loop {
         if let Some(ToLeader::Alive(node)) = from_node.recv().await {
@@ -466,7 +467,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
 /// A leader that receives nothing for 8 s closes the session, and starts the next one with the same assignment. This
 /// test does not use paused time, because another thread decodes the assignment.
 #[actix::test]
-async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_for_it() {
+async fn polls_are_answered_but_other_messages_wait_while_an_assignment_is_decoded() {
     let workers = Workers::with_threads();
     let (session, _) = session_with_workers(&Rc::default(), Rc::new(NoCheckpoint), &workers);
     let (session_id, mut from_node) = open(&session, 1, 1, OWN_ID).await;
@@ -500,7 +501,7 @@ async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_
         remove: Vec::new(),
     };
     deliver(assign(true, "a")).await;
-    // If it came before the full set, it would be refused, and the session closed.
+    // If this partial assignment overtook the full assignment, the agent would refuse it, and the session would close.
     deliver(assign(false, "b")).await;
     let mut active = Vec::new();
     while active.last() != Some(&2) {
@@ -511,5 +512,5 @@ async fn polls_are_answered_while_a_large_assignment_is_read_and_all_else_waits_
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(active[0], 0, "the first poll is answered during decoding");
+    assert_eq!(active[0], 0, "a poll should be answered during decoding");
 }
