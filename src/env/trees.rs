@@ -1,7 +1,8 @@
 //! Removes directories that containers have written to, whatever their depth. Never follows a symbolic link.
 //!
 //! `std::fs::remove_dir_all` keeps a file open for each level, so a pod could create a directory that is too deep to be
-//! removed. Here a directory's subdirectories are moved to the top before it is removed, which needs few open files.
+//! removed. This module first moves a directory's subdirectories to the top of the tree, and then removes the
+//! directory. That method needs only a few open files.
 
 use std::ffi::CStr;
 use std::io;
@@ -22,13 +23,13 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
         Err(Errno::NOENT) => return Ok(()),
         opened => opened?,
     };
-    let mut moved = 0;
+    let mut move_count = 0;
     // Directories that were moved to the top during a pass may only be listed in the next pass.
-    while remove_files(&top, |name| flatten_into(&top, name, &mut moved))? {}
+    while remove_files(&top, |name| flatten_into(&top, name, &mut move_count))? {}
     std::fs::remove_dir(path)
 }
 
-/// How much disk a directory takes with everything in it, bytes. Files that change meanwhile may be missing.
+/// The disk space that a directory and its content use, in bytes. Files that change meanwhile may not be counted.
 pub(super) fn size(path: &Path) -> u64 {
     let mut pending = vec![path.to_owned()];
     let mut blocks = 0;
@@ -50,7 +51,7 @@ fn open(dir: impl std::os::fd::AsFd, path: impl rustix::path::Arg) -> Result<Own
     openat(dir, path, flags, Mode::empty())
 }
 
-/// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether there were any.
+/// Removes a directory's files, and passes its subdirectories to `on_dir`. Returns whether it has subdirectories.
 fn remove_files(
     dir: &OwnedFd,
     mut on_dir: impl FnMut(&CStr) -> Result<(), Errno>,
@@ -74,13 +75,13 @@ fn remove_files(
     Ok(has_subdirs)
 }
 
-/// Moves the subdirectories of `name` into `top`, and removes the rest of it.
-fn flatten_into(top: &OwnedFd, name: &CStr, moved: &mut u64) -> Result<(), Errno> {
+/// Moves the subdirectories of the directory `name` into `top`. Then removes `name` and its files.
+fn flatten_into(top: &OwnedFd, name: &CStr, move_count: &mut u64) -> Result<(), Errno> {
     let dir = open(top, name)?;
     remove_files(&dir, |subdir| {
         loop {
-            *moved += 1;
-            match renameat(&dir, subdir, top, format!("~{moved}")) {
+            *move_count += 1;
+            match renameat(&dir, subdir, top, format!("~{move_count}")) {
                 // The name is taken: try the next one.
                 Err(Errno::NOTDIR | Errno::NOTEMPTY | Errno::EXIST) => {}
                 done => return done,

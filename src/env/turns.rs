@@ -17,8 +17,8 @@ use super::clock::Clock;
 
 /// How long all clients together may run before everything else gets its turn: a fifth of Raft's heartbeat interval.
 const TIME_SLICE: Duration = Duration::from_millis(10);
-/// How many waiting clients are woken at once. If all were, each message between actors would wait until thousands of
-/// watchers had been asked whether it is their turn, and Raft needs several messages for a heartbeat.
+/// How many waiting clients are woken at once. If all clients were woken, each message between actors would wait until
+/// thousands of watchers had been polled. Raft needs several messages for one heartbeat.
 const WOKEN_MAX: usize = 32;
 
 /// Shared by all clients of a node. Cheap to clone.
@@ -41,7 +41,7 @@ struct Round {
 /// One client's access to the thread.
 pub struct Turn {
     turns: Turns,
-    /// Its key in `waiting`, while it waits.
+    /// This client's key in `Round::waiting`; `None` if the client is not waiting.
     ticket: Option<u64>,
 }
 
@@ -151,8 +151,8 @@ mod tests {
     #[actix::test]
     async fn other_tasks_run_between_clients_and_clients_take_turns() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
-        let since_others = Rc::new(Cell::new(0));
-        let others = since_others.clone();
+        let polls_since_other_task = Rc::new(Cell::new(0));
+        let others = polls_since_other_task.clone();
         let others = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
             others.set(0);
             cx.waker().wake_by_ref();
@@ -160,11 +160,11 @@ mod tests {
         }));
         let served = Rc::new(RefCell::new([0; CLIENTS]));
         let client = |at: usize| {
-            let (served, since_others) = (served.clone(), since_others.clone());
+            let (served, polls_since_other_task) = (served.clone(), polls_since_other_task.clone());
             let work = move |cx: &mut Context<'_>| {
                 thread::sleep(WORK);
-                since_others.set(since_others.get() + 1);
-                assert!(since_others.get() * WORK.as_millis() <= (TIME_SLICE + WORK).as_millis());
+                polls_since_other_task.set(polls_since_other_task.get() + 1);
+                assert!(polls_since_other_task.get() * WORK.as_millis() <= (TIME_SLICE + WORK).as_millis());
                 let mut served = served.borrow_mut();
                 served[at] += 1;
                 let least = served.iter().min().copied().unwrap_or_default();
@@ -189,18 +189,18 @@ mod tests {
     async fn only_a_few_clients_run_between_two_messages_of_other_tasks() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
         turns.round.borrow_mut().time_used = TIME_SLICE;
-        let since_others = Rc::new(Cell::new(0));
+        let polls_since_other_task = Rc::new(Cell::new(0));
         let client = |_| {
-            let since_others = since_others.clone();
+            let polls_since_other_task = polls_since_other_task.clone();
             let work = async move {
-                since_others.set(since_others.get() + 1);
-                assert!(since_others.get() <= WOKEN_MAX);
+                polls_since_other_task.set(polls_since_other_task.get() + 1);
+                assert!(polls_since_other_task.get() <= WOKEN_MAX);
             };
             tokio::task::spawn_local(turns.enter().take(work))
         };
         let clients: Vec<_> = (0..100 * WOKEN_MAX).map(client).collect();
         let others = tokio::task::spawn_local(poll_fn::<(), _>(move |cx| {
-            since_others.set(0);
+            polls_since_other_task.set(0);
             cx.waker().wake_by_ref();
             Poll::Pending
         }));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn client_that_leaves_while_it_waits_is_forgotten() {
+    async fn a_dropped_client_is_removed_from_the_queue() {
         let turns = Turns::new(Rc::new(SystemClock::new()));
         turns.round.borrow_mut().time_used = TIME_SLICE;
         let mut turn = turns.enter();

@@ -36,15 +36,15 @@ const TEMPORARY_SUFFIX: &str = "~kagero";
 const VOLUME_MODE: u32 = 0o755;
 /// Mode of an emptyDir, as in Kubernetes.
 const EMPTY_MODE: u32 = 0o777;
-/// Added for the volume's group where it may write: Kubernetes' `rwMask`, with permission to enter, and the setgid bit
-/// so that new files get the same group.
+/// Mode bits that are added for the volume's group if the group may write: Kubernetes' `rwMask`, the permission to enter
+/// directories, and the setgid bit, which gives new files the same group.
 const GROUP_WRITES: u32 = 0o2770;
 /// Added for the volume's group on directories that it may only read.
 const GROUP_READS: u32 = 0o2550;
 /// Added for the volume's group on files.
 const GROUP_READS_FILE: u32 = 0o440;
-/// Mode of the directories above the volumes. No other user of the node may enter them; containers get the volumes
-/// themselves mounted.
+/// Mode of the directories above the volumes. No other user of the node may enter these directories. Containers do not
+/// need to, because each volume is mounted directly into its container.
 pub(super) const CLOSED_MODE: u32 = 0o700;
 /// Mode of the directories above the volumes if containers run as users of the node. They may pass through, but not
 /// list the names of other volumes.
@@ -59,8 +59,8 @@ pub struct VolumeStore {
     data_dir: PathBuf,
     /// Mode of the directories above the volumes.
     parents_mode: u32,
-    /// This process sees the same file system as the containers. A service often does not (systemd's `PrivateTmp`,
-    /// `ProtectHome`, `ProtectSystem`), but the container engine does.
+    /// Whether this process sees the same file system as the container engine. A systemd service often sees a different
+    /// one, because of `PrivateTmp`, `ProtectHome` or `ProtectSystem`.
     sees_host: bool,
     /// Held while a pod with large files writes them, so that two such pods do not count on the same free space.
     large_writes: Arc<Mutex<()>>,
@@ -78,8 +78,8 @@ impl VolumeStore {
         }
     }
 
-    /// For containers that are processes of this host, like this one. They reach their volumes through directories with
-    /// `parents_mode`.
+    /// Configures the store for containers that run as ordinary processes of this host. The directories above the
+    /// volumes get the mode `parents_mode`.
     #[must_use]
     pub(super) fn of_host(self, parents_mode: u32) -> Self {
         Self {
@@ -167,7 +167,7 @@ impl VolumeStore {
         Ok(())
     }
 
-    /// Like [`replace_files`], but leaves the run directory's reserve to other pods.
+    /// Like [`replace_files`], but fails if the files would use space that is reserved for pods with small files.
     fn replace_large(&self, path: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
         let _guard = self
             .large_writes
@@ -214,7 +214,7 @@ impl VolumeStore {
     }
 
     /// The host path of a mount. For a `subPath`, missing directories are created, and the result has no symbolic
-    /// links. It can only lead elsewhere if the volume is changed afterwards.
+    /// links. The path stays inside the volume, unless the volume is changed after this call.
     pub fn resolve(&self, uid: &str, mount: &Mount) -> io::Result<PathBuf> {
         let base = match &mount.source {
             MountSource::HostPath { path, .. } => PathBuf::from(path),
@@ -281,7 +281,7 @@ impl VolumeStore {
                 available: disk.f_bavail * disk.f_frsize,
                 capacity: disk.f_blocks * disk.f_frsize,
             });
-            let written = |uid: &String| {
+            let measure_pod = |uid: &String| {
                 let volumes = fs::read_dir(store.disk_dir(uid).join("volumes"));
                 let volumes = volumes.into_iter().flatten().flatten().map(|volume| {
                     let name = volume.file_name().to_string_lossy().into_owned();
@@ -292,7 +292,7 @@ impl VolumeStore {
                     ..PodFiles::default()
                 }
             };
-            let all = uids.iter().map(|uid| (uid.clone(), written(uid)));
+            let all = uids.iter().map(|uid| (uid.clone(), measure_pod(uid)));
             (disk, all.collect())
         })
         .await
@@ -327,7 +327,7 @@ fn make_dir(path: &Path, mode: u32) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    // Set explicitly, because the service's umask is meant for its own files.
+    // Set the mode explicitly, because the umask of this process would remove some of its bits.
     fs::set_permissions(path, fs::Permissions::from_mode(mode))
 }
 
@@ -377,7 +377,7 @@ fn set_group(path: &Path, group: u32) -> io::Result<()> {
 
 fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<()> {
     make_dir_with_group(root, VOLUME_MODE, GROUP_READS, group)?;
-    let mut kept = BTreeSet::new();
+    let mut current_paths = BTreeSet::new();
     for file in files {
         let path = root.join(&file.path);
         let parent = path.strip_prefix(root).ok().and_then(Path::parent);
@@ -396,9 +396,9 @@ fn replace_files(root: &Path, files: &[File], group: Option<u32>) -> io::Result<
             let _ = fs::remove_file(&temporary);
         }
         renamed?;
-        kept.insert(path);
+        current_paths.insert(path);
     }
-    remove_stale_files(root, &kept)
+    remove_stale_files(root, &current_paths)
 }
 
 fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
@@ -419,13 +419,13 @@ fn write_file(path: &Path, file: &File, group: Option<u32>) -> io::Result<()> {
     out.set_permissions(fs::Permissions::from_mode(mode))
 }
 
-fn remove_stale_files(dir: &Path, kept: &BTreeSet<PathBuf>) -> io::Result<()> {
+fn remove_stale_files(dir: &Path, current_paths: &BTreeSet<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let path = entry.path();
         if entry.file_type()?.is_dir() {
-            remove_stale_files(&path, kept)?;
-        } else if !kept.contains(&path) {
+            remove_stale_files(&path, current_paths)?;
+        } else if !current_paths.contains(&path) {
             fs::remove_file(path)?;
         }
     }

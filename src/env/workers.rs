@@ -1,9 +1,9 @@
 //! [`Workers`]: threads for computations that take long. Also [`contain`], which keeps a panic in a request from ending
 //! the process.
 //!
-//! All actors of a node share one thread with Raft's heartbeats. A long computation there would delay other clients and
-//! cause an election. Short ones do run there, because handing them to another thread costs more than it saves. A panic
-//! in either is logged and ends only that computation.
+//! All actors of a node share one thread with Raft's heartbeats. A long computation on that thread would delay other
+//! clients and cause an election. Short computations stay on that thread, because moving them costs more than it saves.
+//! If a computation panics, on any thread, the panic is logged and only that computation ends.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -22,9 +22,9 @@ use crate::resource::Status;
 /// Computations on at least this many bytes run on another thread. They take about 1 ms, some 100 times the cost of
 /// handing them over.
 pub const LONG_BYTES_MIN: usize = 32 << 10;
-/// Fewest threads, also on one processor, so that a computation of a second does not block all others.
+/// The minimum number of threads, even with one processor, so that one slow computation does not block all others.
 const THREADS_MIN: usize = 2;
-/// Most threads. Each one holds some memory of the allocator.
+/// The maximum number of threads. It is low because the allocator keeps some memory for each thread.
 const THREADS_MAX: usize = 4;
 /// Parsers and planners recurse up to 128 levels deep; the main thread has a stack of the same size.
 const STACK_BYTES: usize = 8 << 20;
@@ -102,7 +102,7 @@ impl Workers {
         Self(Some(Arc::new(start_threads())))
     }
 
-    /// Returns an instance with its own threads, so that the two do not wait for each other's computations.
+    /// Returns new `Workers` with their own threads, so that their computations do not wait for those of `self`.
     #[must_use]
     pub fn separate_pool(&self) -> Self {
         Self(self.0.as_ref().map(|_| Arc::new(start_threads())))
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_contained_panic_is_seen_where_assertions_are_on() {
+    fn a_contained_panic_propagates_only_with_debug_assertions() {
         let broken = || contain(|| -> () { panic!("broken") });
         if cfg!(debug_assertions) {
             assert!(catch_unwind(broken).is_err());

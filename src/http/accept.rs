@@ -112,7 +112,7 @@ pub(super) fn discovery(accept: &str) -> Result<Discovery, Status> {
         .ok_or_else(failure::not_acceptable)
 }
 
-/// Whether a client wants the OpenAPI v2 document in protobuf, and not in JSON. Its media type has had two names.
+/// Whether a client wants the OpenAPI v2 document in protobuf instead of JSON. The protobuf media type has two names.
 pub(super) fn openapi_protobuf(accept: &str) -> Result<bool, Status> {
     if accept.trim().is_empty() {
         return Ok(false);

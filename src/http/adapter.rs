@@ -68,7 +68,7 @@ pub(super) async fn answer(
     let mut response = to_hyper_response(answer, in_progress);
     if has_unread_body.get() {
         // hyper closes the connection if the request was not read to its end. Tell the client, so that it does not send
-        // another one.
+        // another request on this connection.
         let close = header::HeaderValue::from_static("close");
         response.headers_mut().insert(header::CONNECTION, close);
     }

@@ -49,7 +49,7 @@ pub(super) fn text(body: impl Into<Bytes>) -> HttpResponse {
         .body(body.into())
 }
 
-/// The reply of a write.
+/// Converts the reply of a write to a response. `more_warnings` are sent before the reply's own warnings.
 pub(super) fn reply(reply: Reply, more_warnings: Vec<String>, answers: &Answers) -> HttpResponse {
     let Ok(body) = answers.keep(reply.body) else {
         // Not 429, because clients would repeat the write.
@@ -132,8 +132,8 @@ fn code(code: u16) -> StatusCode {
     StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
-/// The `Retry-After` header. Clients retry a request, even a write, whenever it is set. So it is only set if the
-/// request certainly had no effect: for 429, and if the details contain `retryAfterSeconds`.
+/// The value of the `Retry-After` header. Clients retry any request, even a write, if this header is set. So the header
+/// is only set if the request certainly had no effect: for 429, and if the details contain `retryAfterSeconds`.
 fn retry_after(status: &Status, body: &Value) -> Option<u64> {
     let seconds = body["details"]["retryAfterSeconds"].as_u64();
     seconds.or_else(|| (status.code == 429).then_some(1))
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_reads_as_kubernetes_writes_it() {
+    fn a_status_has_the_same_field_order_as_in_kubernetes() {
         let details =
             json!({"causes": [], "group": "apps", "kind": "deployments", "name": "a", "uid": "u"});
         let status = json!({

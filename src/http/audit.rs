@@ -67,7 +67,7 @@ impl<'a> Unanswered<'a> {
         }
     }
 
-    /// Disarms the guard: [`record`] writes the audit record.
+    /// Disarms the guard. The audit record is then written by [`record`], and not when the guard is dropped.
     pub(super) fn answered(mut self) {
         self.request = None;
     }

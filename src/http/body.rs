@@ -127,7 +127,8 @@ async fn decode<T: Decoded>(
     let media_type = media_type(&call.headers);
     let cost = decoding_cost(&media_type, body.len());
     let body = body.bytes();
-    // The decoded body's memory is only counted below, when this task runs again. The permit limits it until then.
+    // The memory of the decoded body is only counted below, after decoding. Until then, the permits limit how many
+    // uncounted bodies exist.
     let _permit = match cost {
         LONG_BYTES_MIN.. => Some(call.context.acquire_decoding_permit().await?),
         _ => None,

@@ -17,13 +17,14 @@ use tokio::time::Instant;
 
 use crate::resource::Status;
 
-/// The most bytes of request heads that are still arriving: 600 of the longest ones.
+/// The limit for all request heads (request line and headers) that are still arriving. It fits 600 heads of maximum size.
 const HEADS_BYTES_MAX: usize = 32 << 20;
 /// The first bytes of each head are not counted, up to this number. Nearly all heads are shorter, so they are accepted
 /// even if other clients use up the limit. The uncounted bytes of all connections add up to 32 MiB.
 const SMALL_HEAD_BYTES: usize = 8 << 10;
 
-/// The most bytes of request bodies, from their first byte to the answer: 21 of the longest ones.
+/// The limit for all request bodies, each counted from its first byte until the response. It fits 21 bodies of maximum
+/// size.
 const BODIES_BYTES_MAX: usize = 64 << 20;
 /// The first bytes of each body are not counted, up to this number. Most requests are shorter, so they are accepted
 /// even if other clients use up the limit. The uncounted bytes of all connections add up to 64 MiB.
@@ -42,8 +43,8 @@ pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most objects and changes that wait to be read by clients, in all lists and watches: 13 lists of 150,000 pods at
 /// once. Each takes about 50 to 200 bytes in addition to its value, which is shared with the store.
 const ANSWERS_OBJECTS_MAX: usize = 2_000_000;
-/// This many objects of each list and watch are not counted, so that clients can still look at the cluster if others
-/// use up the limit. It adds up to 200 MB for all connections.
+/// This many objects of each list and watch are not counted, so that small lists still work if other clients use up the
+/// limit. The uncounted objects of all connections add up to 200 MB.
 const UNCOUNTED_OBJECTS: usize = 200;
 
 /// The most bytes that decoded bodies take in memory, from parsing to the answer, for all requests. Two bytes of a body
@@ -52,19 +53,19 @@ const DECODED_BYTES_MAX: usize = 128 << 20;
 /// How many bodies are decoded on other threads at once. The memory of a body is only known after decoding, and may be
 /// 100 times its length.
 pub(super) const DECODED_AT_ONCE_MAX: usize = 8;
-/// This many bytes of each decoded body are not counted; a usual pod takes 20 KB. It adds up to 256 MiB for all
-/// connections.
+/// This many bytes of each decoded body are not counted; a usual pod takes 20 KB. The uncounted bytes of all connections
+/// add up to 256 MiB.
 const SMALL_DECODED_BYTES: usize = 64 << 10;
 
 /// The most bytes of unread response texts that were built for one client: decoded or converted copies of large
 /// objects.
 const TEXTS_BYTES_MAX: usize = 128 << 20;
-/// Texts up to this length are not counted. Nearly all answers are shorter, and so is each piece of a list, so they are
-/// sent even if other clients use up the limit. It adds up to 384 MiB for all connections.
+/// Texts up to this length are not counted, so they are sent even if other clients use up the limit. Nearly all answers
+/// and all pieces of lists are shorter. The uncounted texts of all connections add up to 384 MiB.
 pub(super) const SMALL_TEXT_BYTES: usize = 96 << 10;
 
 /// How many logs are read at once. A client may pause for hours with up to 32 buffered pieces of 64 KiB: 512 MiB in
-/// total. At the limit, a new reader replaces an existing one, which is chosen by the same rule as for connections.
+/// total. At the limit, a new reader evicts an existing reader. `connections.rs` has the rule that selects the victim.
 pub(super) const LOGS_MAX: usize = 256;
 
 /// How many clients are connected to commands, containers and ports of pods at once. Each may keep up to 48 pieces of
@@ -158,7 +159,7 @@ pub(super) struct CompleteBody {
 }
 
 impl CompleteBody {
-    /// A reference to its bytes, for another thread. It does not count the memory; `self` does.
+    /// Shares the bytes, for use on another thread. Their memory is only counted while `self` lives.
     pub(super) fn bytes(&self) -> Bytes {
         self.bytes.clone()
     }
@@ -262,7 +263,7 @@ impl Drop for ArrivingBody {
     }
 }
 
-/// Counts what the answers of a node take in memory.
+/// Counts the memory that a node's responses use.
 #[derive(Default)]
 pub(super) struct Answers {
     objects: Rc<Cell<usize>>,
@@ -414,7 +415,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn unfinished_bodies_have_one_bound_and_small_ones_get_through() {
+    async fn unfinished_bodies_share_a_limit_that_exempts_small_bodies() {
         pause();
         let bodies = Bodies::default();
         let stuck: Vec<_> = (0..300).map(|_| receive_body(&bodies, LARGE)).collect();
@@ -454,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_heads_have_one_bound_and_small_ones_get_through() {
+    fn unfinished_heads_share_a_limit_that_exempts_small_heads() {
         let heads = Heads::default();
         let stuck = || {
             let mut head = heads.begin();
@@ -479,7 +480,7 @@ mod tests {
         assert_eq!(more.map(|_| ()).unwrap_err().code, 429);
         assert!(
             answers.hold(UNCOUNTED_OBJECTS).is_ok(),
-            "short lists always fit"
+            "a short list should always fit"
         );
         drop(huge);
         let mut lists: Vec<_> = (0..20).map(|_| answers.hold(0).unwrap()).collect();
@@ -503,7 +504,7 @@ mod tests {
         assert_eq!(large().unwrap_err().code, 429);
         assert_eq!(answers.keep("small").unwrap(), "small");
         let last_piece = texts.pop().unwrap().split_off((1 << 20) - 1);
-        assert!(large().is_err(), "one byte keeps the whole text counted");
+        assert!(large().is_err(), "the whole text should still be counted");
         drop(last_piece);
         assert!(large().is_ok());
         drop(texts);

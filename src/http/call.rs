@@ -34,7 +34,7 @@ pub(super) struct Call {
     pub(super) from: IpAddr,
     /// The user.
     pub(super) identity: Identity,
-    /// The request's seat in API Priority and Fairness.
+    /// The request's priority level and its seat (concurrency slot) in API Priority and Fairness.
     pub(super) flow: Flow,
     /// Its labels in the metrics.
     pub(super) label: Label,
@@ -50,8 +50,8 @@ impl Call {
         header(&self.headers, name)
     }
 
-    /// Returns a view that is as new as the client requires. A client may name a revision that never comes, so the
-    /// request releases its seat while it waits for a future revision.
+    /// Returns a view (a snapshot of the store) that is as new as the client requires. A client may ask for a revision
+    /// that is never reached, so the request releases its seat while it waits for a future revision.
     pub(super) async fn view(&self, consistency: Consistency) -> Result<View, Status> {
         let view = self.context.view(consistency);
         match consistency {

@@ -23,16 +23,16 @@ use crate::env::network::BoxStream;
 /// a whole old state in memory. The client can list again, or resume the watch from the last change that it saw.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most bytes in one read. While a request is in progress, hyper reads once more to detect a disconnect, so this is
-/// also the most that hyper buffers of the following requests.
+/// The maximum size of one read. While a request is in progress, hyper reads once more to detect a disconnect. So hyper
+/// buffers at most this many bytes of the requests that follow.
 const READ_BYTES_MAX: u64 = 16 << 10;
 
 /// The most bytes that are read ahead, to detect a disconnect, while a request is in progress and hyper does not read.
 /// The exact number does not matter.
 const AHEAD_BYTES_MAX: usize = 1 << 10;
 
-/// How long a closed connection still reads and drops what the client sends. If it were closed at once with unread
-/// data, it would be reset, and the client might not receive the last answer.
+/// How long a closing connection still reads and discards the client's data. Closing a socket with unread data resets
+/// the connection, and the client might then not receive the last response.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The write timeout for a client that does not read. Shared by a connection and its handlers.
@@ -141,7 +141,7 @@ impl Connection {
         self.finish_head();
         let write_timeout = self.limit.0.get();
         if written.is_pending() {
-            // The reader of a log holds no part of the cluster's state.
+            // A log stream has no timeout and does not count as stalled, because it keeps no old cluster state in memory.
             self.activity
                 .set_stalled(write_timeout != WriteTimeout::Unlimited);
         }
@@ -329,7 +329,7 @@ mod tests {
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), head);
         let no_timeout_guard = connection.limit().lift();
         let write = timeout(2 * READ_TIMEOUT, connection.write_all(b"more than fits"));
-        assert!(write.await.is_err(), "the write has no timeout");
+        assert!(write.await.is_err(), "the write should still be pending");
         assert!(!slot.activity().is_stalled());
         drop(no_timeout_guard);
         let began = Instant::now();
@@ -340,17 +340,17 @@ mod tests {
         advance(READ_TIMEOUT).await;
     }
 
-    /// A head that arrives until the limit is reached.
-    fn stuck(heads: &Heads) -> ArrivingHead {
+    /// Returns an unfinished head that uses up the whole limit for heads.
+    fn fill_head_limit(heads: &Heads) -> ArrivingHead {
         let mut head = heads.begin();
         while head.add(1 << 10) {}
         head
     }
 
     #[tokio::test]
-    async fn a_body_does_not_count_among_heads() {
+    async fn a_body_does_not_count_towards_the_limit_for_heads() {
         let heads = Heads::default();
-        let _stuck = stuck(&heads);
+        let _stuck = fill_head_limit(&heads);
         let (server_end, mut client_end) = duplex(64 << 10);
         let (slot, _) = Connections::new(1).enter([127, 0, 0, 1].into());
         let mut connection = Connection::new(Box::new(server_end), slot.activity(), heads.begin());
@@ -386,6 +386,6 @@ mod tests {
         drop(in_progress);
         let mut bytes = [0; AHEAD_BYTES_MAX];
         connection.read_exact(&mut bytes).await.unwrap();
-        assert_eq!(bytes, [b'x'; AHEAD_BYTES_MAX], "nothing is lost");
+        assert_eq!(bytes, [b'x'; AHEAD_BYTES_MAX], "no byte should be lost");
     }
 }

@@ -16,9 +16,9 @@ use tokio::time::Instant;
 
 use crate::store::View;
 
-/// A stalled response is aborted when this many bytes of the state have changed since it stalled. Responses share their
-/// values with the state that they were read from, so this limits how much old state they keep in memory together. A
-/// client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
+/// A response is stalled while it waits for its client to read. It is aborted once this many bytes of the cluster state
+/// have changed during the stall. A response keeps the values of the state that it was read from, so this constant
+/// limits the old state in memory. A client that reads 100 MB/s can list 1 GB while the state changes at 25 MB/s.
 const OLD_BYTES_MAX: u64 = 256 << 20;
 
 /// A connection without a request only counts as idle after this time. A client that has just connected, or has just
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(
             numbers(&connections),
             [2, 4, 5],
-            "the oldest watch is closed"
+            "the oldest watch should be closed"
         );
         drop((watch, others, slots));
         let table = connections.0.borrow();
@@ -351,7 +351,7 @@ mod tests {
         stalled.0.activity().set_stalled(true);
         for sequence in 1..=6 {
             assert!(!is_cut_off(&stalled), "{sequence}");
-            // It stalls too, but its client read a whole answer in between.
+            // The slow connection stalls too, but its client catches up at step 3.
             slow.0.activity().set_stalled(sequence != 3);
             connections.close_outdated(&change(sequence));
         }

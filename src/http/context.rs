@@ -36,7 +36,7 @@ pub(super) struct Context {
     pub(super) state: State,
     /// Request metrics.
     pub(super) metrics: Metrics,
-    /// The views for continue tokens.
+    /// The views (snapshots of the store) from which paginated lists continue.
     pub(super) views: Views,
     /// Bodies that are arriving or being processed.
     pub(super) bodies: Bodies,
@@ -48,7 +48,7 @@ pub(super) struct Context {
     pub(super) decoding_permits: Semaphore,
     /// The logs that are being read.
     pub(super) logs: Connections,
-    /// Counts what clients have not read yet.
+    /// Counts the memory of responses that clients have not read yet.
     pub(super) answers: Answers,
     /// The OpenAPI documents that were requested so far.
     pub(super) documents: Documents,
@@ -111,7 +111,8 @@ impl Context {
         acquire(&self.collection_permits, message).await
     }
 
-    /// Waits for what a write needs before it may run: a seat, or permits if it is large or deletes a collection.
+    /// Waits until a write may run. An ordinary write needs a seat (a concurrency slot, see `flow.rs`). A write that is
+    /// large or deletes a collection needs permits instead.
     pub(super) async fn acquire_permits(
         &self,
         needs: &WriteNeeds,

@@ -1,8 +1,8 @@
 //! Pagination of lists: continue tokens, and the views that keep the pages of a list consistent.
 //!
-//! A view only takes memory for the values that have changed since it was taken, so a node keeps the last few views for
-//! which it has issued tokens. If a token's view is gone, or belongs to another node, the response is the same as in
-//! Kubernetes after a compaction: 410, with a token that continues from the newest state.
+//! A view is a snapshot of the store. It only uses memory for the values that have changed since it was taken. A node
+//! keeps the last few views for which it has issued tokens. If a token's view is gone or is on another node, the
+//! response is 410 with a token that continues from the newest state, as in Kubernetes after a compaction.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -20,8 +20,8 @@ use crate::store::{Revision, View};
 const VIEW_TTL: Duration = Duration::from_secs(60);
 /// The most views that are kept at once.
 const VIEWS_MAX: usize = 8;
-/// The most memory that old values in the views may take, in bytes. If all objects are rewritten, each view would soon
-/// hold a whole old state. A list that takes longer than that continues from the newest state.
+/// The most memory that old values in the views may use, in bytes. Without this limit, each view could hold a whole old
+/// state. If a view exceeds the limit, it is dropped, and its list can only continue from the newest state.
 const OLD_BYTES_MAX: u64 = 32 << 20;
 
 /// Where a list continues.
@@ -105,7 +105,7 @@ impl Views {
         self.0.borrow().is_empty()
     }
 
-    /// Drops expired views, so that an idle server does not hold old states for ever, and views that hold too many
+    /// Drops expired views, so that an idle server does not hold old states forever. Also drops views that hold too many
     /// values that are no longer in the newest state.
     pub(super) fn expire(&self, newest: &View, now: Duration) {
         let is_within_limit =

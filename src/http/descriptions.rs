@@ -8,7 +8,8 @@ use std::io::Read;
 use flate2::read::ZlibDecoder;
 use serde_json::Value;
 
-/// A line for each type, then one for each of its fields after a space: name, tab, description as JSON.
+/// The compressed text has one line for each type, followed by one line for each of its fields. A field's line starts
+/// with a space. Each line has a name, a tab, and the description as a JSON string.
 static COMPRESSED: &[u8] = include_bytes!("descriptions.zz");
 
 /// Adds the descriptions to the schemas of an OpenAPI v3 document.

@@ -1,7 +1,7 @@
 //! `/kagero/v1/evictions`: announces that a node's machine will be taken away soon.
 //!
-//! It only writes the announcement to the Node object. The consequences are the same as for an announcement by the
-//! cloud.
+//! The handler only writes the announcement to the Node object. The cluster then reacts as it does to a cloud
+//! provider's termination notice.
 
 use std::time::Duration;
 
@@ -73,8 +73,8 @@ async fn try_evict(
     })
 }
 
-/// The incarnation of a node's process. If the node restarts before the write, the announcement does not apply to the
-/// new process.
+/// The incarnation of a node: the ID of its current process. If the node restarts before the announcement is written,
+/// the announcement does not apply to the new process.
 async fn incarnation(context: &Context, name: &str) -> Result<String, Status> {
     let view = context.view(Consistency::Linearizable).await?;
     let not_found = || Status::new(404, "NotFound", format!("nodes {name:?} not found"));

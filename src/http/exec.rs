@@ -1,7 +1,7 @@
 //! `kubectl exec` and `kubectl attach`: connects a client to a command in a container, or to the container itself.
 //!
-//! The protocol is Kubernetes' `v5.channel.k8s.io`: the first byte of each message is the number of a channel. Older
-//! versions lack the end of standard input (v4) and a status that can be parsed (before v4).
+//! The protocol is Kubernetes' `v5.channel.k8s.io`: the first byte of each message is the number of a channel. Before
+//! v5, a client cannot close standard input. Before v4, the exit status is plain text instead of JSON.
 
 mod by_spdy;
 
@@ -331,7 +331,7 @@ impl Client {
         Ok(())
     }
 
-    /// Takes a message like `{"Width": 80, "Height": 24}`.
+    /// Resizes the terminal. `message` looks like `{"Width": 80, "Height": 24}`.
     fn resize(&self, message: &[u8]) {
         let size = serde_json::from_slice(message).ok();
         if let (Some(Size { width, height }), Some(sizes)) = (size, &self.size) {
@@ -397,8 +397,8 @@ mod tests {
         }
     }
 
-    /// Returns a client that has requested `tar` from this node and has sent it `abab`, and the server's side of its
-    /// connection. The last argument is how many unread bytes the connection can buffer.
+    /// Starts a session that runs `tar`, and sends `abab` as its input. Returns the client's end of the connection and
+    /// the server's task. `unread_max` is how many unread bytes the connection can buffer.
     async fn client(
         inputs: mpsc::Sender<Vec<u8>>,
         unread_max: usize,

@@ -1,9 +1,9 @@
 //! API aggregation: forwards requests to the extension API servers that APIServices register.
 //!
-//! The user is authenticated and authorized here, and is named to the extension server in request headers. That server
-//! trusts the headers because of this node's client certificate, whose authority it reads from the ConfigMap
-//! `extension-apiserver-authentication`. Forwarded requests have their own limits and timeouts, so a server that hangs
-//! or sends endlessly harms only its own clients.
+//! This node authenticates and authorizes the user, and sends the user's name to the extension server in headers. The
+//! server trusts these headers because this node presents a client certificate. The server reads the certificate's
+//! authority from the ConfigMap `extension-apiserver-authentication`. Forwarded requests have their own limits and
+//! timeouts, so a server that hangs or sends endlessly harms only its own clients.
 //!
 //! WebSockets are not supported. Each request opens its own connection to the extension server.
 
@@ -106,7 +106,7 @@ pub(super) async fn forward(
     let guards = (call, context.metrics.stream(label), lifted_limit);
     let response = proxy::response(upstream, &target, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
-    let loss = Box::pin(async move {
+    let end_of_response = Box::pin(async move {
         let access = info.access();
         let lost = rights::until_permission_lost(&context, &identity, &access);
         if info.is_long_running() {
@@ -119,7 +119,7 @@ pub(super) async fn forward(
     Ok(response.map_body(|_, body| {
         WhileAllowed {
             body,
-            permission_lost: loss,
+            permission_lost: end_of_response,
         }
         .boxed()
     }))
@@ -130,9 +130,9 @@ fn rejection_reason(code: StatusCode) -> Option<&'static str> {
     if code.is_redirection() && code != StatusCode::NOT_MODIFIED {
         return Some("it redirects clients, which could lead them and their credentials anywhere");
     }
-    // The client would think that this is about its own credentials.
+    // If the 401 were forwarded, the client would think that its own credentials were rejected.
     (code == StatusCode::UNAUTHORIZED).then_some(
-        "it does not believe who asks (401): it must trust the certificates and headers that the ConfigMap \
+        "it rejects the identity that this node sent (401): it must trust the certificates and headers that the ConfigMap \
          kube-system/extension-apiserver-authentication names",
     )
 }

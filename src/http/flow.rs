@@ -66,7 +66,7 @@ pub(super) struct Seat(Class, Ticket);
 impl Flows {
     /// No request is limited until [`Self::reload`] has been called.
     pub(super) fn new(refused: IntCounterVec) -> Rc<Self> {
-        // So that a dashboard shows 0, and not "no data".
+        // Create one series at the start, so that a dashboard shows 0 instead of "no data".
         refused
             .with_label_values(&["global-default", "queue-full"])
             .reset();

@@ -111,7 +111,8 @@ impl Identity {
         };
         let policy = match context.policy().await {
             Ok(policy) => policy,
-            // Without a state, revoked users are unknown. The state may arrive while the handler waits for it.
+            // This node has no cluster state yet, so it cannot know which users are revoked. Refuse API requests,
+            // because the state may arrive while their handler waits, and a revoked user would then be served.
             Err(status) if request.path().starts_with("/api") => return Err(status),
             // Other paths only read or change this node.
             Err(_) => Rc::default(),
@@ -144,7 +145,7 @@ impl Identity {
     /// The identity that `rights` has stored in the request.
     pub(super) fn of(request: &HttpRequest) -> Result<Self, Status> {
         let identity = request.extensions().get::<Self>().cloned();
-        identity.ok_or_else(|| Status::internal("nobody asked who sent this request"))
+        identity.ok_or_else(|| Status::internal("the request was not authenticated"))
     }
 
     /// 401, for a client that must authenticate.
@@ -168,7 +169,7 @@ fn reject_cross_site_request(headers: &HeaderMap) -> Result<(), Status> {
         return Ok(());
     };
     let why = format!(
-        "{:?} is not this machine, and this cluster has no secret that would tell its friends: use localhost",
+        "{:?} is not this machine, and this cluster has no secret to authenticate clients: use localhost",
         limits::truncated(page)
     );
     Err(Status::new(403, "Forbidden", why))
@@ -270,7 +271,7 @@ fn decode_extra_key(key: &str) -> Result<String, Status> {
 fn check_not_reserved(name: &str) -> Result<(), Status> {
     if name.starts_with(OWN_USERS) {
         let name = limits::truncated(name);
-        let why = format!("{name:?} is a part of the control plane, and no client can be it");
+        let why = format!("{name:?} is a part of the control plane, and clients may not use this name");
         return Err(Status::new(403, "Forbidden", why));
     }
     Ok(())

@@ -219,7 +219,7 @@ struct Scanned {
     items: Vec<Item>,
     /// The key at which the next step begins; `None` at the end.
     next: Option<String>,
-    /// More records are selected than were requested; the first of them is at `next`.
+    /// Whether the page is full and more records match. The first of those records is at `next`.
     is_full: bool,
 }
 
@@ -317,7 +317,7 @@ impl Writer {
         }
     }
 
-    /// The next items with roughly a chunk's bytes, and their total length.
+    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items and their total length.
     fn next_items(&mut self) -> (Vec<Item>, usize) {
         let (mut items, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES

@@ -57,8 +57,8 @@ impl Login {
     /// # Errors
     /// Returns the reason why the token is refused, as a sentence without a full stop.
     pub(super) async fn user(&self, token: &str, now: i64) -> Option<Result<User, String>> {
-        // The claims are not verified yet. They are only read so that tokens of other issuers cause no request to this
-        // one.
+        // The claims are not verified yet. Only the issuer is read here, so that a token from another issuer does not
+        // cause a request to the configured provider.
         let unverified = token.split('.').nth(1)?;
         let unverified: Value =
             serde_json::from_slice(&URL_SAFE_NO_PAD.decode(unverified).ok()?).ok()?;
@@ -102,7 +102,7 @@ impl LoginRules {
             .as_str()
             .filter(|name| !name.is_empty());
         let name = name.ok_or_else(|| format!("this token has no {:?}", self.user_claim))?;
-        // Otherwise users who can choose their own address could impersonate other users.
+        // Require a verified e-mail address. Otherwise a user could enter another user's address to impersonate them.
         if self.user_claim == "email"
             && claims
                 .get("email_verified")

@@ -81,7 +81,7 @@ pub(super) async fn logs(call: Call) -> Result<HttpResponse, Status> {
                 Some(piece) => piece,
                 // The client must not mistake this for the end of the log.
                 None if abort_handle.is_aborted() => {
-                    Err(Status::too_many_requests("other logs are read now", 1))
+                    Err(Status::too_many_requests("too many logs are being read", 1))
                 }
                 None => return None,
             };
@@ -106,7 +106,7 @@ async fn forward_log(mut log: LogStream, reader: mpsc::Sender<LogPiece>, slot: C
         if reader.send(piece).await.is_err() {
             return;
         }
-        // From now on the log counts as idle.
+        // Reset the idle time of this reader. If there are too many readers, idle ones are evicted first.
         drop(slot.activity().begin());
     }
 }
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn options_are_checked_and_a_time_becomes_an_age() {
+    fn options_are_validated_and_since_time_is_converted_to_seconds() {
         let now: jiff::Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
         let options = |text: &str| options(&Query::parse(text).unwrap(), now);
         let parsed =

@@ -17,7 +17,7 @@ use crate::resource::selector::Selector;
 /// Both components run in the leader, so they are healthy if the leader responds.
 const COMPONENTS: [&str; 2] = ["controller-manager", "scheduler"];
 
-/// The same as a POST to the `binding` of the pod that the body names.
+/// Answers a POST to `bindings`. It is handled as a POST to `pods/NAME/binding`, where NAME comes from the body.
 pub(super) async fn bind(mut call: Call, body: CompleteBody) -> Result<HttpResponse, Status> {
     let name = {
         let binding = body::object(&call, &body, &mut None).await?.value;

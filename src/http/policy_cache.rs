@@ -15,7 +15,7 @@ use crate::store::{Revision, View};
 pub(super) struct PolicyCache {
     /// The newest policy, and the view that it was built from.
     cached: RefCell<Option<(View, Rc<Policy>)>>,
-    /// Updated from the same views, so that their changes are scanned only once.
+    /// The flow control configuration. It is updated with the policy, so that a view's changes are scanned only once.
     pub(super) flows: Rc<Flows>,
 }
 
@@ -41,14 +41,14 @@ impl PolicyCache {
     /// Updates the cache to a view, and returns the policy.
     pub(super) fn update_to(&self, view: View) -> Rc<Policy> {
         let mut cached = self.cached.borrow_mut();
-        let mut has_new_flows = cached.is_none();
+        let mut should_reload_flows = cached.is_none();
         let policy = match cached.take() {
             None => Rc::new(Policy::of(&view)),
             Some((old_view, policy)) if old_view.revision() == view.revision() => policy,
             Some((old_view, mut policy)) => {
                 for (key, record) in view.changes_since(&old_view) {
                     let kind = key.split('/').next().unwrap_or_default();
-                    has_new_flows |= kind.ends_with(flow::GROUP);
+                    should_reload_flows |= kind.ends_with(flow::GROUP);
                     if kind.ends_with(GROUP) || key == REVOKED {
                         Rc::make_mut(&mut policy).update(key, record.map(|record| &*record.value));
                     }
@@ -56,7 +56,7 @@ impl PolicyCache {
                 policy
             }
         };
-        if has_new_flows {
+        if should_reload_flows {
             self.flows.reload(&view);
         }
         *cached = Some((view, policy.clone()));

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_are_numbers_with_commas_or_repeated() {
+    fn ports_are_parsed_from_lists_and_repeated_parameters() {
         let parse = |text: &str| ports(&Query::parse(text).unwrap());
         assert_eq!(parse("ports=80&ports=81,82").unwrap(), [80, 81, 82]);
         for bad in ["", "ports=", "ports=0", "ports=x", "ports=70000"] {

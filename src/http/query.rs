@@ -1,6 +1,6 @@
 //! [`Query`]: query parameters, converted by the rules of Kubernetes.
 //!
-//! As in Kubernetes, unknown parameters are ignored, and the first one counts if a parameter is repeated.
+//! As in Kubernetes, unknown parameters are ignored. If a parameter is repeated, its first value is used.
 
 use actix_web::web;
 

@@ -229,7 +229,7 @@ async fn get_manifest(registry: &Rc<Registry>, name: Reference) -> Result<Respon
     };
     let text = registry.manifest(&digest).await?;
     let parsed: Value = serde_json::from_slice(&text).map_err(|error| invalid(&error))?;
-    // Only Docker's formats must name their type.
+    // A manifest in a Docker format always has a `mediaType`. An OCI manifest may omit it.
     let oci = if parsed["manifests"].is_array() {
         OCI_INDEX
     } else {

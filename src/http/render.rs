@@ -88,8 +88,8 @@ impl Renderer {
         }
     }
 
-    /// Appends a single object; as a Table, it has one row. `has_columns` says whether the Table has column definitions: in
-    /// a watch only the first one does.
+    /// Appends a single object. In the Table form, appends a Table with one row. `has_columns` says whether the Table
+    /// includes column definitions. In a watch, only the first event includes them.
     pub(super) fn put_single(
         &self,
         out: &mut Text,

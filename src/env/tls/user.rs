@@ -1,5 +1,5 @@
-//! [`User`]: a [`Network`] that connects with TLS as a client. It is used for this API with a user's credentials, and
-//! for requests to other servers.
+//! [`User`]: a [`Network`] that connects with TLS as a client. It is used to call Kagero's API with a user's
+//! credentials, and to call other servers.
 
 use std::io;
 use std::rc::Rc;

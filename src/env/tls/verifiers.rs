@@ -17,8 +17,8 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 use super::crypto::provider;
 use crate::env::network::Speaker;
 
-/// The most intermediate certificates. A node sends one while the secret is being replaced. rustls tries every order of
-/// them, which takes seconds for 200.
+/// The maximum number of intermediate certificates. A node sends one while the cluster secret is being replaced. rustls
+/// tries the intermediates in every order, which takes seconds for 200 certificates.
 const INTERMEDIATES_MAX: usize = 2;
 /// The most bytes of all certificates that one side presents; a usual certificate has 500. They are parsed before the
 /// peer is authenticated, and stay in memory while the connection is open.
@@ -48,8 +48,8 @@ impl TimeProvider for FixedTime {
     }
 }
 
-/// Verifies the certificates of members and, on a member, also of workers. For other certificates, the error explains
-/// that the secrets differ.
+/// Verifies the certificates of members. If this node is a member, it also verifies the certificates of workers. If a
+/// certificate comes from another cluster secret, the error says so.
 #[derive(Debug)]
 pub(super) struct NodeVerifier {
     members: Arc<dyn ClientCertVerifier>,
@@ -214,7 +214,8 @@ impl ClientCertVerifier for NodeVerifier {
     }
 }
 
-/// Accepts every client that has the key of its certificate, if that is not too large, and clients without one.
+/// Accepts every client that has the private key of its certificate, unless the certificates are too large. Also
+/// accepts clients without a certificate.
 #[derive(Debug)]
 pub(super) struct AnyClientVerifier(pub(super) Arc<CryptoProvider>);
 
@@ -223,8 +224,8 @@ impl ClientCertVerifier for AnyClientVerifier {
         false
     }
 
-    /// Sends no names of authorities. Otherwise a client with another cluster's certificate would send none, and the
-    /// error could not explain the refusal.
+    /// Sends no names of authorities. If names were sent, a client with another cluster's certificate would not present
+    /// that certificate, and the error could not explain why the client is refused.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -279,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_chains_and_large_certificates_are_refused_unread() {
+    fn long_chains_and_large_certificates_are_refused_before_parsing() {
         let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
         let members = Authorities::new(&secret, Realm::Members);
         let leaf = Leaf {

@@ -1,5 +1,5 @@
-//! Opens paths inside a volume that pods write to. A symbolic link in it may lead to another place in the volume, but
-//! not out of it; the kernel checks that during the lookup (openat2(2), `RESOLVE_BENEATH`).
+//! Opens paths inside a volume that pods write to. A symbolic link may point to another place in the volume, but not
+//! outside the volume. The kernel enforces this rule during the lookup (openat2(2), `RESOLVE_BENEATH`).
 
 use std::fs::File;
 use std::io;
@@ -55,7 +55,7 @@ pub(in crate::env) fn make_file(root: &Path, relative_path: &Path, mode: u32) ->
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
     match rustix::fs::openat(dir, name, flags, Mode::RUSR | Mode::WUSR) {
         Err(Errno::EXIST) => Ok(()),
-        // Set explicitly, because the service's umask is meant for its own files.
+        // Set the mode explicitly, because the umask of this process would remove some of its bits.
         opened => Ok(rustix::fs::fchmod(opened?, Mode::from_raw_mode(mode))?),
     }
 }
@@ -90,10 +90,10 @@ fn make_dirs_beneath(root: &OwnedFd, relative_path: &str, mode: u32) -> io::Resu
 
 fn make_dir_in(dir: &OwnedFd, name: &Path, mode: u32) -> io::Result<OwnedFd> {
     rustix::fs::mkdirat(dir, name, Mode::RWXU)?;
-    // Something may have replaced it since, but a link is refused.
+    // A pod may have replaced the new directory with a symbolic link. `NOFOLLOW` refuses such a link.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = rustix::fs::openat(dir, name, flags, Mode::empty())?;
-    // Set explicitly, because the service's umask is meant for its own files.
+    // Set the mode explicitly, because the umask of this process would remove some of its bits.
     rustix::fs::fchmod(&folder, Mode::from_raw_mode(mode))?;
     Ok(folder)
 }
@@ -131,10 +131,10 @@ mod tests {
         ] {
             symlink(target, root.join(link)).unwrap();
         }
-        let found = |relative_path: &str| resolve(&root, relative_path, 0o750);
-        assert_eq!(found("within").unwrap(), root.join("a/real"));
-        assert_eq!(found("file").unwrap(), root.join("file"));
-        assert_eq!(found("within/./new//b").unwrap(), root.join("a/real/new/b"));
+        let lookup = |relative_path: &str| resolve(&root, relative_path, 0o750);
+        assert_eq!(lookup("within").unwrap(), root.join("a/real"));
+        assert_eq!(lookup("file").unwrap(), root.join("file"));
+        assert_eq!(lookup("within/./new//b").unwrap(), root.join("a/real/new/b"));
         let made = fs::metadata(root.join("a/real/new/b")).unwrap();
         assert_eq!(made.permissions().mode() & 0o7777, 0o750);
         for outside in [
@@ -146,14 +146,14 @@ mod tests {
             "magic/etc",
             "dangling",
         ] {
-            let refused = found(outside).unwrap_err().to_string();
+            let refused = lookup(outside).unwrap_err().to_string();
             assert!(refused.contains(outside), "{refused}");
         }
-        assert!(found("up").unwrap_err().to_string().contains("leads out"));
+        assert!(lookup("up").unwrap_err().to_string().contains("leads out"));
         assert_eq!(
             fs::read_dir(&other).unwrap().count(),
             0,
-            "nothing was created outside the volume"
+            "nothing should be created outside the volume"
         );
         assert!(!root.join("nowhere").exists());
     }

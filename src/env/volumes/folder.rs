@@ -1,4 +1,4 @@
-//! The folders of PersistentVolumes: they outlive their pods, and this process.
+//! The folders of PersistentVolumes. A folder remains after its pods are deleted and after this process ends.
 
 use std::ffi::CStr;
 use std::fs;
@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use super::{EMPTY_MODE, GROUP_WRITES, make_dir, make_dirs, sized};
 use crate::env::trees;
 
-/// The folder below the node's data directory that holds all of them.
+/// The directory that holds the folders of all PersistentVolumes, relative to the node's data directory.
 pub(super) const STORAGE_DIR: &str = "storage";
 
 /// Creates the folder `name` in `dir` and returns its path. As in k3s, it is open to every user, because only its pods
@@ -36,7 +36,7 @@ pub(super) fn make(
     Ok(path.to_owned())
 }
 
-/// Removes the folder `name` in `dir`. A link in its place, or in it, is removed and never followed.
+/// Removes the folder `name` in `dir`. Symbolic links are removed and never followed, even if `name` itself is a link.
 pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
     let path = dir.join(validate_name(name)?);
     sized::remove(&path)?;
@@ -62,9 +62,9 @@ pub(super) fn mount_if_managed(dir: &Path, path: &Path) -> io::Result<()> {
     }
 }
 
-/// Checks that a volume's folder exists, and assigns it to the pod's `fsGroup`. It is never created here, because an
-/// empty folder would hide the loss of data. Without `sees_host`, the container engine checks
-/// that it exists.
+/// Checks that a volume's folder exists, and assigns the folder to the pod's `fsGroup`. A missing folder is never
+/// created here, because an empty folder would hide the loss of data. If `sees_host` is false, the container engine
+/// checks that the folder exists.
 pub(super) fn prepare(path: &Path, group: Option<u32>, sees_host: bool) -> io::Result<()> {
     let metadata = match fs::metadata(path) {
         Err(_) if !sees_host => return Ok(()),
@@ -161,7 +161,7 @@ mod tests {
             make(&storage_dir, "pvc-1_default_data", 0o700, None).unwrap(),
             path
         );
-        assert_eq!(mode(), 0o700, "the stricter mode is kept");
+        assert_eq!(mode(), 0o700, "the stricter mode should be kept");
         prepare(Path::new(&path), None, true).unwrap();
         remove(&storage_dir, "pvc-1_default_data").unwrap();
         let missing = prepare(Path::new(&path), None, true)
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn removing_a_folder_reaches_nothing_else() {
+    fn removing_a_folder_deletes_nothing_outside_it() {
         let dir = tempfile::tempdir().unwrap();
         let (storage_dir, host) = (dir.path().join("storage"), dir.path().join("host"));
         fs::create_dir_all(&host).unwrap();

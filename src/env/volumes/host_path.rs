@@ -1,4 +1,4 @@
-//! Checks that a path on the host which a pod mounts has the type that the pod requires, or creates it.
+//! Checks that the path of a `hostPath` volume has the type that the pod requires. Creates the path for some types.
 
 use std::fs;
 use std::io;
@@ -15,8 +15,8 @@ const FILE_MODE: u32 = 0o644;
 /// paths are left to the container engine, which creates directories and returns an error for other types.
 pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io::Result<()> {
     use HostPathType as Type;
-    let found = match fs::metadata(path) {
-        Ok(found) => found.file_type(),
+    let actual = match fs::metadata(path) {
+        Ok(actual) => actual.file_type(),
         Err(error) if error.kind() != io::ErrorKind::NotFound && !sees_host => return Ok(()),
         Err(_) => {
             return match expected {
@@ -30,11 +30,11 @@ pub(super) fn ensure(path: &Path, expected: HostPathType, sees_host: bool) -> io
     };
     let has_expected_type = match expected {
         Type::Any => true,
-        Type::Directory | Type::DirectoryOrCreate => found.is_dir(),
-        Type::File | Type::FileOrCreate => found.is_file(),
-        Type::Socket => found.is_socket(),
-        Type::CharDevice => found.is_char_device(),
-        Type::BlockDevice => found.is_block_device(),
+        Type::Directory | Type::DirectoryOrCreate => actual.is_dir(),
+        Type::File | Type::FileOrCreate => actual.is_file(),
+        Type::Socket => actual.is_socket(),
+        Type::CharDevice => actual.is_char_device(),
+        Type::BlockDevice => actual.is_block_device(),
     };
     has_expected_type
         .then_some(())
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn path_that_only_the_engine_sees_is_left_to_it() {
+    fn a_path_that_only_the_engine_sees_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
         let hidden = dir.path().join("hidden");
         for expected in [HostPathType::Any, HostPathType::Directory] {

@@ -13,9 +13,9 @@ use rustix::fs::OFlags;
 use super::{VolumeStore, make_dirs};
 use crate::agent::bounds::MESSAGE_BYTES_MAX;
 
-/// Any user of the container may write to it; the directory above is closed.
+/// Mode of a message file. Any user in the container may write. Users of the node cannot list the parent directory.
 const MODE: u32 = 0o666;
-/// Attempts of a container whose files are kept: the newest and the one before.
+/// How many attempts (runs) of a container keep their message files: the newest attempt and the one before.
 const ATTEMPTS_KEPT: u32 = 2;
 
 impl VolumeStore {

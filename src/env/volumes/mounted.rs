@@ -1,4 +1,5 @@
-//! Volumes that are file systems of their own: memory with a limit, and folders of NFS and SMB servers. Mounting needs root.
+//! Volumes that are separate file systems: a tmpfs with a size limit, or a folder of an NFS or SMB server. Only root
+//! can mount them.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -108,7 +109,8 @@ fn write_login(file: &Path, login: &Login) -> io::Result<()> {
     private.write_all(text.as_bytes())
 }
 
-/// Runs a program to its end. The error contains the program's message, or names the Debian `package` if it is missing.
+/// Runs a program and waits for it. If the program fails, the error contains its stderr. If the program is not
+/// installed, the error names the Debian `package` to install.
 pub(super) fn run(command: &mut Command, package: &str) -> io::Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.output().map_err(|error| {
@@ -181,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_cannot_be_mounted_is_named() {
+    fn a_failed_mount_returns_an_error_without_the_password() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("v");
         fs::create_dir(&path).unwrap();
@@ -205,7 +207,7 @@ mod tests {
         assert_eq!(
             fs::read_dir(dir.path()).unwrap().count(),
             1,
-            "the credentials file is removed"
+            "the credentials file should be removed"
         );
         let file = dir.path().join("login");
         write_login(&file, &login).unwrap();

@@ -1,5 +1,5 @@
-//! Moves the folder of a PersistentVolume to another machine. It is packed while it is sent, and unpacked while it
-//! arrives.
+//! Moves the folder of a PersistentVolume to another machine. The folder is streamed: the sender packs it while
+//! sending, and the receiver unpacks it while receiving.
 
 use std::fs;
 use std::io::{self, BufRead, BufWriter, Read, Write};
@@ -221,7 +221,7 @@ mod tests {
             assert_eq!(there.folders_of("v").await, ["v_default_data_1"]);
             let too_much = fs::write(format!("{to}/more"), vec![1; 15 << 20]);
             assert_eq!(too_much.is_err(), size.is_some());
-            // It is mounted again before it is packed.
+            // `pack_folder` should mount the file system again.
             there.unmount_all().await.unwrap();
             let again = there.pack_folder("v_default_data_1");
             let again = again.try_collect::<Vec<Bytes>>().await.unwrap();

@@ -1,7 +1,7 @@
-//! Keeps part of the run directory free of large rendered files. Each pod may have 16 MiB of them, and in a full run
-//! directory no pod could start or get a new token.
+//! Reserves part of the run directory for pods with small volume files (ConfigMaps, Secrets, tokens). Each pod may have
+//! 16 MiB of such files. If the run directory were full, no pod could start or get a new token.
 //!
-//! Pods with few files may use the reserve, and files that do not grow are always replaced.
+//! A pod with large files may not grow into the reserve, but may always replace its files if they do not grow.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +17,7 @@ const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// The reserve in bytes, enough for 110 such pods. It is at most a quarter of the file system.
 const RESERVE_BYTES_MAX: u64 = 32 << 20;
 
-/// What files take in memory, in whole pages.
+/// The memory that the files use, in bytes. Each file is rounded up to whole pages.
 fn memory_bytes(files: &[File]) -> u64 {
     let pages = |file: &File| file.content.len().next_multiple_of(FILE_BYTES_MIN) as u64;
     files.iter().map(pages).sum()

@@ -80,7 +80,7 @@ fn mount_file(image: &Path, folder: &Path) -> io::Result<()> {
     run(mount.arg(image).arg(folder), "mount")
 }
 
-/// Unmounts the file system of a folder, if it has one, and assigns it to another folder.
+/// If `folder` has its own file system, unmounts it and renames its image file, so that it belongs to `other`.
 pub(super) fn rename(folder: &Path, other: &Path) -> io::Result<()> {
     let image = with_suffix(folder, IMAGE_SUFFIX);
     if !image.exists() {
@@ -96,7 +96,7 @@ pub(super) fn remove(folder: &Path) -> io::Result<()> {
     for suffix in [IMAGE_SUFFIX, UNFINISHED_SUFFIX] {
         let image = with_suffix(folder, suffix);
         if image.exists() {
-            // The folder may have been removed without its file.
+            // The folder may have been removed while its image file remained.
             if folder.exists() {
                 unmount_stacked(folder)?;
             }
@@ -106,7 +106,7 @@ pub(super) fn remove(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Unmounts all such folders in a directory.
+/// Unmounts every folder in `storage_dir` that has its own file system.
 pub(super) fn unmount_all(storage_dir: &Path) -> io::Result<()> {
     let entries = match fs::read_dir(storage_dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -152,7 +152,7 @@ mod tests {
         }
         assert!(path.join("fits").exists());
         unmount_all(&storage_dir).unwrap();
-        assert!(!is_mounted(&path).unwrap(), "it was mounted only once");
+        assert!(!is_mounted(&path).unwrap(), "one unmount should be enough");
         assert_eq!(PathBuf::from(make()), path);
         assert!(path.join("fits").exists());
 

@@ -78,7 +78,7 @@ fn only_containers_may_enter_a_volume_and_not_other_users_of_the_node() {
 }
 
 #[test]
-fn no_file_leaves_its_volume() {
+fn a_file_path_outside_the_volume_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = VolumeStore::new(dir.path(), dir.path());
     for path in ["../x", "/etc/x", "a/../../x"] {

@@ -1,7 +1,7 @@
 //! Fetches the resource lists of extension API servers, for discovery.
 //!
-//! Clients request all groups at once, so one slow server would delay all discovery. Results are therefore cached, and
-//! a server that failed is retried less often the slower it was.
+//! Clients request all groups at once, so one slow server would delay all discovery. Results are therefore cached.
+//! After a failed fetch, the delay before the retry is proportional to the time that the fetch took.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,7 +108,7 @@ async fn fetch_resources(context: &Context, view: &View, server: &Extension) -> 
         request.body(Full::default()).ok()?,
     );
     let response = response.await.inspect_err(|error| {
-        tracing::debug!(server = server.name, %error, "an API server does not say what it has");
+        tracing::debug!(server = server.name, %error, "cannot fetch the resources of an API server");
     });
     let response = response.ok()?;
     if response.status() != StatusCode::OK {

@@ -121,7 +121,7 @@ impl Forwarder<'_> {
             return OutgoingFrame::Refuse(stream);
         };
         let is_error = header("streamtype") == Some("error");
-        // Very old clients send no id; their streams follow each other.
+        // Very old clients send no `requestid`. They open the data stream directly after the error stream.
         let implied_id = if is_error {
             stream
         } else {

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
-/// Longer pages are passed on as they are.
+/// Pages with more bytes than this are forwarded without rewriting their links.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// Attributes with links.
 const ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
