@@ -31,7 +31,7 @@ pub struct RaftMetrics {
     term: IntGauge,
     commit: IntGauge,
     applied: IntGauge,
-    leads: IntGauge,
+    is_leader: IntGauge,
     leader_changes: IntCounter,
     epoch: IntGauge,
     voters: IntGauge,
@@ -48,7 +48,7 @@ pub struct RaftMetrics {
     last_leader: Cell<Option<(Term, PeerId)>>,
 }
 
-/// Registers a metric; fails if the registry already has one of its name.
+/// Registers a metric and returns it. Fails if the registry already has a metric with the same name.
 pub(super) fn registered<C: Collector + Clone + 'static>(
     registry: &Registry,
     created: prometheus::Result<C>,
@@ -84,7 +84,7 @@ impl RaftMetrics {
                 "kagero_raft_applied_index",
                 "Highest log index this node has applied",
             )?,
-            leads: gauge("kagero_raft_is_leader", "1 while this node leads, else 0")?,
+            is_leader: gauge("kagero_raft_is_leader", "1 while this node leads, else 0")?,
             leader_changes: registered(registry, changes)?,
             epoch: gauge(
                 "kagero_cluster_epoch",
@@ -120,7 +120,7 @@ impl RaftMetrics {
         self.term.set(status.term as i64);
         self.commit.set(status.commit as i64);
         self.applied.set(status.applied as i64);
-        self.leads.set(i64::from(status.role == Role::Leader));
+        self.is_leader.set(i64::from(status.role == Role::Leader));
         self.voters.set(status.configuration.voters.len() as i64);
         self.keys.set(view.len() as i64);
         self.revision.set(view.revision() as i64);
@@ -129,21 +129,21 @@ impl RaftMetrics {
         self.observe_leader(status);
     }
 
-    /// Adds the increase of the core's counters. They restart from zero when the node moves to another cluster, but
-    /// these metrics keep counting.
-    pub(super) fn add_counters(&self, now: &Counters) {
-        let mut before = self.last_counters.borrow_mut();
-        if *before == *now {
+    /// Adds the increase of the Raft core's counters to the metrics. The core's counters restart from zero when the node
+    /// moves to another cluster, but the metrics keep counting.
+    pub(super) fn add_counters(&self, current: &Counters) {
+        let mut previous = self.last_counters.borrow_mut();
+        if *previous == *current {
             return;
         }
-        for ((event, now), (_, before)) in counts_by_label(now)
+        for ((event, current), (_, previous)) in counts_by_label(current)
             .into_iter()
-            .zip(counts_by_label(&before))
+            .zip(counts_by_label(&previous))
         {
-            let increase = now.checked_sub(before).unwrap_or(now);
+            let increase = current.checked_sub(previous).unwrap_or(current);
             self.events.with_label_values(&[event]).inc_by(increase);
         }
-        before.clone_from(now);
+        previous.clone_from(current);
     }
 
     /// Sets the sizes of the watch history and of the log.
@@ -152,7 +152,7 @@ impl RaftMetrics {
         self.log.set(log_bytes as i64);
     }
 
-    /// Sets the size of the state, and its quota; 0 without one.
+    /// Sets the size of the state and the state's quota. `quota` is 0 if there is no quota.
     pub(super) fn set_state_size(&self, view: &View, quota: u64) {
         self.quota_metrics.used.set(view.memory_bytes() as i64);
         self.quota_metrics.quota.set(quota as i64);
@@ -186,7 +186,7 @@ impl RaftMetrics {
         (epoch, term, read(&self.applied), read(&self.revision))
     }
 
-    /// Bytes of the watch history and of the log.
+    /// The memory that the watch history uses and the memory that the Raft log uses, in bytes.
     pub fn held_bytes(&self) -> (u64, u64) {
         let read = |gauge: &IntGauge| u64::try_from(gauge.get()).unwrap_or_default();
         (read(&self.history), read(&self.log))
@@ -197,7 +197,7 @@ impl RaftMetrics {
         counts_by_label(&self.last_counters.borrow()).to_vec()
     }
 
-    /// Sets one value per member while this node leads. A member's name is looked up once.
+    /// Sets the lag gauge of each member while this node leads. Members' names are decoded only when the members change.
     fn observe_lag(&self, status: &Status) {
         let mut lag_gauges = self.lag_gauges.borrow_mut();
         if !lag_gauges.keys().eq(status.progress.keys()) {
@@ -219,17 +219,17 @@ impl RaftMetrics {
         }
     }
 
-    /// Counts each leader once, even if this node lost contact with it for a while.
+    /// Counts a change of leader. If this node loses contact with a leader and finds it again, that is not a change.
     fn observe_leader(&self, status: &Status) {
         let Some(leader) = status.leader else { return };
-        let now = Some((status.term, leader));
-        if self.last_leader.replace(now) != now {
+        let current = Some((status.term, leader));
+        if self.last_leader.replace(current) != current {
             self.leader_changes.inc();
         }
     }
 }
 
-/// The size of the cluster's state, its quota, and the writes that were refused because of it.
+/// The size of the cluster's state, the state's quota, and the numbers of refused writes.
 #[derive(Clone)]
 pub struct QuotaMetrics {
     pub(super) used: IntGauge,
@@ -376,7 +376,7 @@ impl MachineMetrics {
             "kagero_machines",
             "Machines of the cloud in all pools, by whether they run; only on the leader",
         );
-        let month = |name: &str, help: &str| {
+        let monthly_gauge = |name: &str, help: &str| {
             let help = format!("{help} this month; only on the leader");
             registered(
                 registry,
@@ -385,17 +385,17 @@ impl MachineMetrics {
         };
         Ok(Self {
             machines: registered(registry, IntGaugeVec::new(machines, &["running"]))?,
-            cost: month("cost", "What the machines have cost, by --machine-prices,")?,
-            hours: month("hours", "Hours for which machines ran, all together,")?,
-            evictions: month("evictions", "Machines that the cloud has taken")?,
-            interrupted: month(
+            cost: monthly_gauge("cost", "What the machines have cost, by --machine-prices,")?,
+            hours: monthly_gauge("hours", "Hours for which machines ran, all together,")?,
+            evictions: monthly_gauge("evictions", "Machines that the cloud has taken")?,
+            interrupted: monthly_gauge(
                 "interrupted_pod_minutes",
                 "Minutes for which pods had no machine that runs, all together,",
             )?,
         })
     }
 
-    /// Sets the numbers of running and stopped machines, and the figures of the current month.
+    /// Sets the numbers of running and stopped machines, and the current month's totals, such as cost and hours.
     pub(super) fn set(&self, running: usize, stopped: usize, month: &Ledger) {
         self.machines
             .with_label_values(&["true"])
@@ -436,7 +436,7 @@ impl IngressMetrics {
             "kagero_ingress_request_duration_seconds",
             "Time from a request to an Ingress until its answer began",
         );
-        // The buckets range from a response out of a backend's memory to a long poll.
+        // The smallest bucket fits a response from a backend's cache, and the largest fits a long-polling request.
         let seconds = seconds.buckets(vec![0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0]);
         Ok(Self {
             requests: registered(registry, IntCounterVec::new(requests, &["code"]))?,
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_counts_once_and_a_removed_member_has_no_lag() {
+    fn a_leader_change_is_counted_once_and_a_removed_member_loses_its_lag_gauge() {
         let registry = Registry::new();
         let metrics = RaftMetrics::new(&registry).unwrap();
         let view = crate::store::Store::new().view();
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn counters_of_raft_are_added_once() {
+    fn each_increase_of_a_raft_counter_is_added_once() {
         let registry = Registry::new();
         let metrics = RaftMetrics::new(&registry).unwrap();
         let mut counters = Counters {
@@ -515,7 +515,7 @@ mod tests {
         metrics.add_counters(&counters);
         assert_eq!(elections(), 3);
         metrics.add_counters(&Counters::default());
-        assert_eq!(elections(), 3, "another cluster begins at zero");
+        assert_eq!(elections(), 3, "a counter reset should not lower the metric");
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! The Actix actors that drive the pure state machines: they pass messages to them, and perform the resulting I/O.
+//! The Actix actors that drive the pure state machines. An actor passes messages to a state machine, and performs the
+//! I/O that the state machine asks for.
 //!
-//! They know nothing of HTTP. An actor receives the actors that it needs in its constructor, as `Recipient`s or
-//! `Addr`s, never from a registry.
+//! The actors know nothing of HTTP. An actor gets the other actors that it needs as constructor arguments (`Recipient`
+//! or `Addr`), and never looks them up in a registry.
 
 pub mod account_secrets;
 pub mod api;

@@ -8,7 +8,7 @@ use futures::stream::unfold;
 use crate::env::timers;
 
 /// Calls `work` once in each `period`, until the actor stops or cancels the returned handle. Unlike actix's
-/// `run_interval`, it fires together with the node's other timers ([`timers`]).
+/// `run_interval`, this timer fires at the same moments as the node's other timers ([`timers`]).
 pub(super) fn every<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     period: Duration,

@@ -1,9 +1,10 @@
 //! [`RecoveryCoordinator`] recovers a cluster that lost its majority: it asks all nodes, makes a plan, and carries it
 //! out once a person confirms it.
 //!
-//! `raft/recovery.rs` makes this safe. Any node may coordinate, even several at once, and a coordinator that dies
-//! midway leaves nothing to clean up. A member is proven dead by another process in its place, by the cloud's API, or
-//! by the operator's statement. A recovery starts automatically only with `--auto-recover` (`automatic.rs`).
+//! `raft/recovery.rs` makes the recovery safe. Any node may coordinate, and several nodes may coordinate at once. A
+//! coordinator that dies midway leaves nothing to clean up. A member counts as dead if another process answers in its
+//! place, if the cloud's API reports its machine as gone, or if the operator declares it dead. A recovery starts
+//! automatically only with `--auto-recover` (`automatic.rs`).
 
 mod automatic;
 
@@ -45,13 +46,13 @@ use crate::resource::cache::nodes::is_ready;
 use crate::resource::request::time;
 use crate::store::Revision;
 
-/// A node that does not answer within this time counts as silent. Twice the timeout for dialling.
+/// A node that does not answer within this time counts as unreachable. This is twice the timeout for dialling.
 const REPORT_TIMEOUT_MS: u64 = 2_000;
-/// Timeout for a promise and for the beginning of an epoch. A promise stops a Raft peer, and the beginning copies a
-/// store: a machine that swaps may need some seconds.
+/// The timeout for a promise, and for beginning an epoch. A promise stops a Raft peer, and beginning an epoch copies the
+/// store. Either step may take some seconds on a machine that is swapping.
 const STEP_TIMEOUT_MS: u64 = 15_000;
-/// Timeout for reading the archive's claims, and for making one; a slower store is out of order. Twice this, twice the
-/// timeout above and all rounds of questions are less than the 60 s for which the CLI waits.
+/// The timeout for reading the epoch claims in the object store, and for writing a claim. The CLI waits 60 s for a
+/// recovery. Two of these timeouts, two step timeouts and all query rounds together must be shorter than 60 s.
 const ARCHIVE_TIMEOUT_MS: u64 = 8_000;
 /// The maximum number of query rounds. Each round queries the members named in the previous round's reports. Members
 /// named after the last round are ignored.
@@ -76,9 +77,9 @@ pub struct Dependencies {
     pub seeds: Vec<String>,
     /// This node's peer.
     pub peer: Addr<RaftPeer>,
-    /// Knows the leader on a node that has no vote.
+    /// The session with the leader. On a node without a vote, only this session knows whether there is a leader.
     pub leader_session: Addr<LeaderSession>,
-    /// Is notified of the epoch that this node belongs to.
+    /// The actor that is notified when this node begins a new epoch.
     pub joiner: Addr<Joiner>,
     /// Sends requests to other nodes.
     pub rpc_client: Addr<RpcClient>,
@@ -86,9 +87,9 @@ pub struct Dependencies {
     pub archive_owner: Option<ArchiveOwner>,
     /// This node's view of its cluster.
     pub known: watch::Receiver<Option<ClusterView>>,
-    /// Timestamps for the record.
+    /// Provides the timestamps for the stored description of the recovery.
     pub clock: Rc<dyn Clock>,
-    /// Random UIDs for the record.
+    /// Provides the random UIDs for the stored description of the recovery.
     pub entropy: Entropy,
     /// Reports whether the machines of unreachable members still exist.
     pub cloud: Rc<dyn Cloud>,
@@ -100,7 +101,7 @@ pub struct Dependencies {
 pub struct RecoveryCoordinator {
     deps: Dependencies,
     /// Whether a confirmed recovery is being carried out.
-    busy: bool,
+    is_busy: bool,
     auto: AutoRecovery,
 }
 
@@ -109,7 +110,7 @@ impl RecoveryCoordinator {
     pub fn new(deps: Dependencies) -> Self {
         Self {
             deps,
-            busy: false,
+            is_busy: false,
             auto: AutoRecovery::default(),
         }
     }
@@ -129,10 +130,10 @@ impl Handler<GetRecoveryReport> for RecoveryCoordinator {
     type Result = ResponseFuture<Result<RecoveryReport, Status>>;
 
     fn handle(&mut self, _: GetRecoveryReport, _: &mut Self::Context) -> Self::Result {
-        let (deps, busy) = (self.deps.clone(), self.busy);
+        let (deps, is_busy) = (self.deps.clone(), self.is_busy);
         Box::pin(async move {
             let own = deps.own_report().await?;
-            let recovers = busy;
+            let recovers = is_busy;
             Ok(RecoveryReport { recovers, ..own })
         })
     }
@@ -142,22 +143,22 @@ impl Handler<Recover> for RecoveryCoordinator {
     type Result = ResponseActFuture<Self, Result<Recovery, Status>>;
 
     fn handle(&mut self, recover: Recover, _: &mut Self::Context) -> Self::Result {
-        if self.busy {
+        if self.is_busy {
             let error = conflict("this node already coordinates a recovery");
             return Box::pin(async { Err(error) }.into_actor(self));
         }
         let confirmed = recover.confirm.is_some();
-        self.busy = confirmed;
+        self.is_busy = confirmed;
         let recovery = self.deps.clone().recover(recover);
         Box::pin(recovery.into_actor(self).map(move |result, recoverer, _| {
-            recoverer.busy &= !confirmed;
+            recoverer.is_busy &= !confirmed;
             result
         }))
     }
 }
 
-/// The reports of all nodes that answered, by the address that was asked, and the contacts of the members that they
-/// name.
+/// The reports of all nodes that answered, by the address that was asked. Also holds the contacts of all members that
+/// the reports list.
 #[derive(Default)]
 struct RecoveryAnswers {
     reports: BTreeMap<String, RecoveryReport>,
@@ -165,23 +166,23 @@ struct RecoveryAnswers {
 }
 
 impl RecoveryAnswers {
-    /// Adds a report. Returns the addresses of the members that it names.
+    /// Adds a report. Returns the addresses of the members that the report lists.
     fn add_report(&mut self, address: String, report: RecoveryReport) -> BTreeSet<String> {
         let configuration = report
             .summary
             .as_ref()
             .map(|summary| &summary.configuration);
-        let mut named = BTreeSet::new();
+        let mut addresses = BTreeSet::new();
         for (id, contact) in configuration.into_iter().flat_map(contacts) {
-            named.insert(contact.address.clone());
+            addresses.insert(contact.address.clone());
             self.contacts.insert(id, contact);
         }
         self.reports.insert(address, report);
-        named
+        addresses
     }
 
-    /// The named members that do not answer.
-    fn silent(&self) -> impl Iterator<Item = (PeerId, Listed)> {
+    /// The members that are listed in a report, but have not answered themselves.
+    fn silent_members(&self) -> impl Iterator<Item = (PeerId, Listed)> {
         let silent = self
             .contacts
             .iter()
@@ -198,7 +199,7 @@ impl RecoveryAnswers {
 }
 
 impl Dependencies {
-    /// Makes a plan, and carries it out if it is the one that was confirmed.
+    /// Makes a plan. Carries the plan out if `request.confirm` matches the plan's token.
     async fn recover(mut self, request: Recover) -> Result<Recovery, Status> {
         let known_nodes = if request.unattended {
             self.known_nodes().await?
@@ -208,7 +209,7 @@ impl Dependencies {
         let answers = self
             .collect_reports(known_nodes.values().map(|node| node.address.clone()))
             .await?;
-        let gone = cloud::gone_members(&*self.cloud, answers.silent()).await;
+        let gone = cloud::gone_members(&*self.cloud, answers.silent_members()).await;
         let silent = known_nodes
             .into_iter()
             .filter(|(id, node)| !answers.has_answered(id, &node.name));
@@ -250,7 +251,8 @@ impl Dependencies {
         })
     }
 
-    /// If there is an archive: checks that no other cluster continued from this one, and finds the epoch to claim.
+    /// Checks in the archive that no other cluster has continued from this cluster's state, and chooses the epoch to
+    /// claim. Does nothing if there is no archive.
     async fn choose_epoch(&self, plan: &mut RecoveryPlan) -> Result<(), Status> {
         let Some(archive_owner) = &self.archive_owner else {
             return Ok(());
@@ -316,28 +318,28 @@ impl Dependencies {
         })
     }
 
-    /// Collects reports from the members, the members that those name, the seeds, some of the other known nodes, and
-    /// the addresses in `more`.
+    /// Collects reports from the members, the seeds, some other known nodes, and `extra_addresses`. If a report lists
+    /// further members, those members are asked too.
     async fn collect_reports(
         &self,
-        more: impl Iterator<Item = String>,
+        extra_addresses: impl Iterator<Item = String>,
     ) -> Result<RecoveryAnswers, Status> {
         let mut collected = RecoveryAnswers::default();
         let own = self.contact.address.clone();
-        let mut next = collected.add_report(own.clone(), self.own_report().await?);
-        next.extend(self.seeds.iter().cloned());
-        next.extend(self.witnesses()?);
-        next.extend(more);
+        let mut to_ask = collected.add_report(own.clone(), self.own_report().await?);
+        to_ask.extend(self.seeds.iter().cloned());
+        to_ask.extend(self.witness_addresses()?);
+        to_ask.extend(extra_addresses);
         let mut asked = BTreeSet::from([own]);
         for _ in 0..ROUNDS_MAX {
-            next.retain(|address| asked.insert(address.clone()));
-            let requests = next.iter().map(|address| self.get_report(address));
+            to_ask.retain(|address| asked.insert(address.clone()));
+            let requests = to_ask.iter().map(|address| self.get_report(address));
             let answers = join_all(requests).await;
-            let addresses = std::mem::take(&mut next);
+            let addresses = std::mem::take(&mut to_ask);
             for (address, report) in addresses.into_iter().zip(answers) {
-                // This node answered at another of its own addresses: that is not a second report.
+                // Skip this node's own report, which arrives if this node was asked at another of its addresses.
                 if let Some(report) = report.filter(|report| report.id != self.id) {
-                    next.extend(collected.add_report(address, report));
+                    to_ask.extend(collected.add_report(address, report));
                 }
             }
         }
@@ -346,9 +348,9 @@ impl Dependencies {
 
     /// Nodes that may be in contact with a leader even if no known member is. Nodes marked as ready come first.
     ///
-    /// Fails if this node has no replica. It was then removed from the cluster, and cannot verify that there is no
-    /// leader.
-    fn witnesses(&self) -> Result<Vec<String>, Status> {
+    /// Fails if this node has no replica. A node without a replica was removed from the cluster, and cannot verify that
+    /// there is no leader.
+    fn witness_addresses(&self) -> Result<Vec<String>, Status> {
         let known = self.known.borrow();
         let no_replica = || conflict(RecoveryRefused::NoReplica.to_string());
         let known = known.as_ref().ok_or_else(no_replica)?;
@@ -387,8 +389,8 @@ impl Dependencies {
         answer.unwrap_or_else(|_| Err(RpcError::Refused(stopping())))
     }
 
-    /// Collects the promises of all survivors. They are frozen from then on, so the winner's log must still be the
-    /// greatest.
+    /// Collects the promises of all survivors. A log no longer changes after a promise, but it may have grown since the
+    /// plan was made. So this also checks that the winner's log is still the most up to date.
     async fn collect_promises(&self, plan: &RecoveryPlan) -> Result<Position, Status> {
         let promise = |id: PeerId| MakePromise {
             cluster: plan.from.id,
@@ -489,7 +491,7 @@ impl Dependencies {
     }
 }
 
-/// Makes a promise on this node for any coordinator, unless a leader of the cluster has a session with this node.
+/// Makes a promise on this node, at the request of a coordinator. Fails if a leader has a session with this node.
 pub(super) async fn promise_locally(
     peer: &Addr<RaftPeer>,
     leader_session: &Addr<LeaderSession>,
@@ -514,7 +516,8 @@ async fn ensure_no_leader(
     if has_leader { Err(refused()) } else { Ok(()) }
 }
 
-/// Begins an epoch on this node for any coordinator, no matter how long ago the coordinator collected the promises.
+/// Begins an epoch on this node, at the request of a coordinator. The promises may be old, so this checks again that no
+/// leader has a session with this node.
 pub(super) async fn begin_locally(
     peer: &Addr<RaftPeer>,
     leader_session: &Addr<LeaderSession>,
@@ -534,8 +537,8 @@ fn conflict(message: impl Into<String>) -> Status {
     Status::new(409, "Conflict", message)
 }
 
-/// The error for an object store that is too slow. The claim may have been created anyway; the next attempt will see
-/// it.
+/// The error for an object store that is too slow. The claim may have been created anyway. If so, the next attempt will
+/// find the claim.
 fn archive_timeout(_: Elapsed) -> Status {
     let seconds = Duration::from_millis(ARCHIVE_TIMEOUT_MS).as_secs();
     Status::unavailable(format!(
@@ -555,7 +558,7 @@ fn process(contact: &Contact) -> ProcessInfo {
     }
 }
 
-/// The members' contacts. One that cannot be read belongs to a node that this version cannot reach.
+/// The members' contacts. A contact that cannot be decoded is skipped, because this version cannot reach that node.
 fn contacts(configuration: &Configuration) -> impl Iterator<Item = (PeerId, Contact)> {
     configuration
         .contacts
@@ -569,7 +572,7 @@ mod tests {
     use crate::actors::testing::host::contact;
 
     #[test]
-    fn a_node_does_not_answer_for_another_one() {
+    fn a_report_with_the_id_of_another_node_does_not_count_for_that_node() {
         let (mut answers, worker) = (RecoveryAnswers::default(), contact(4));
         let report = RecoveryReport {
             id: PeerId(1),

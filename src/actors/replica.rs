@@ -1,8 +1,9 @@
 //! [`Replica`] lets a node's own actors read and follow the cluster's state, on any node.
 //!
-//! A member holds the whole state in memory, so Services and Nodes need not be sent to it separately. An actor reads
-//! the state that the node's Raft peer has published, and decodes only the objects that it needs ([`Objects`]). A node
-//! that is not a member reads the state that `follow.rs` receives, which has only the kinds needed for networking.
+//! A member holds the whole state in memory. An actor on a member reads the state that the node's Raft peer has
+//! published, and decodes only the objects that the actor needs ([`Objects`]). On a node that is not a member, the actor
+//! reads the partial state that `follow.rs` receives. The partial state has only the kinds needed for networking.
+//!
 //! Changes that arrive while the actor is busy are merged into one update, so there is no queue that could overflow.
 //!
 //! ```ignore
@@ -28,10 +29,10 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::split_key;
 use crate::store::{Record, Revision, View};
 
-/// The delay after a change before the state is read. So thousands of writes a second cost a reader hardly more
-/// than a hundred.
+/// The delay after a change before the state is read. With this delay, a reader gets at most a hundred updates a second,
+/// even if there are thousands of writes a second.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(10);
-/// The maximum number and total size of the objects decoded between two yields. That takes a few milliseconds.
+/// The maximum number and total size of the objects decoded between two yields. One such batch takes a few milliseconds.
 const BATCH_OBJECTS_MAX: usize = 100;
 const BATCH_BYTES_MAX: usize = 128 << 10;
 
@@ -41,7 +42,7 @@ impl News {
         self.changes.as_ref()
     }
 
-    /// Returns the same state as an update in which every object is new.
+    /// Returns an update with the same state, in which every object counts as new.
     #[must_use]
     pub fn as_full_update(&self) -> Self {
         Self {
@@ -58,14 +59,15 @@ pub struct Replica {
     known: watch::Receiver<Option<ClusterView>>,
     /// The state that `follow.rs` receives, for a node that is not a member.
     followed: Option<watch::Receiver<Option<View>>>,
-    /// Whether `seen` came from `followed`.
+    /// Whether `last_view` came from `followed`.
     was_followed: bool,
-    /// The state of the last [`News`], to find what changed since. `None` before the first one, and after the node was
-    /// not a member.
-    seen: Option<View>,
-    /// The key of this process's Node and its incarnation, if states without them are skipped.
+    /// The state in the last [`News`]. The next state is compared with it to find the changes. `None` before the first
+    /// update, and after a time in which the node had no state.
+    last_view: Option<View>,
+    /// The key of this process's Node, and this process's incarnation. If set, states that do not yet contain this
+    /// registration are skipped.
     registration: Option<(String, PeerId)>,
-    /// Whether a state from the same source as `seen` has contained that registration.
+    /// Whether the registration has appeared in a state from the current source (`known` or `followed`).
     is_registered: bool,
 }
 
@@ -84,7 +86,7 @@ impl Replica {
             known,
             followed: None,
             was_followed: false,
-            seen: None,
+            last_view: None,
             registration: None,
             is_registered: false,
         }
@@ -99,8 +101,8 @@ impl Replica {
         }
     }
 
-    /// Skips the states from before this process registered its Node. A new process sees such states while it catches
-    /// up, and they may lack Services and policies that are in effect on its machine.
+    /// Skips the states from before this process registered its Node. A new process sees such old states while it catches
+    /// up. The old states may lack Services and policies that are already in effect on the machine.
     #[must_use]
     pub fn after_registration(self, node: &str, id: PeerId) -> Self {
         Self {
@@ -148,16 +150,16 @@ impl Replica {
             let (view, is_followed) = self.newest();
             if std::mem::replace(&mut self.was_followed, is_followed) != is_followed {
                 // The revisions of the two sources are not comparable.
-                (self.seen, self.is_registered) = (None, false);
+                (self.last_view, self.is_registered) = (None, false);
             }
             let view = view.filter(|view| !self.is_too_old(view));
             let is_new = |view: &View| {
-                let seen = self.seen.as_ref().map(View::revision);
-                seen != Some(view.revision())
+                let last_revision = self.last_view.as_ref().map(View::revision);
+                last_revision != Some(view.revision())
             };
             match view {
                 Some(view) if is_new(&view) => {
-                    let earlier = self.seen.replace(view.clone());
+                    let earlier = self.last_view.replace(view.clone());
                     let changes = earlier.map(|earlier| {
                         let changes = view.changes_since(&earlier);
                         changes
@@ -167,8 +169,8 @@ impl Replica {
                     return Some(News { view, changes });
                 }
                 Some(_) => {}
-                // Otherwise this would keep the whole of an outdated state in memory.
-                None => self.seen = None,
+                // Drop the last state, so that a whole outdated state does not stay in memory.
+                None => self.last_view = None,
             }
             self.changed().await?;
             tokio::time::sleep(DEBOUNCE_DELAY).await;
@@ -176,10 +178,10 @@ impl Replica {
     }
 }
 
-/// The objects of one kind, decoded. `T` may have only the fields that its reader needs.
+/// The objects of one kind, decoded. The type `T` needs to declare only the fields that the reader uses.
 ///
-/// Invariant: it matches the objects under `prefix` in the last [`News`], except that an object that cannot be decoded
-/// keeps its last readable value.
+/// Invariant: `objects` matches the objects under `prefix` in the last [`News`]. The exception is an object that cannot be
+/// decoded: such an object keeps its last readable value.
 #[derive(Debug)]
 pub struct Objects<T> {
     prefix: &'static str,
@@ -290,7 +292,7 @@ mod tests {
         colour: String,
     }
 
-    /// A node's replica, with the reader of an actor.
+    /// A test node: its store, its `Replica`, and the objects that an actor has decoded from the replica.
     struct Node {
         store: Store,
         known: watch::Sender<Option<ClusterView>>,
@@ -318,7 +320,7 @@ mod tests {
             self.known.send_replace(Some(published));
         }
 
-        /// The keys that changed, and all colours.
+        /// Waits for the next update. Returns the keys that changed, and the colours of all objects.
         async fn read(&mut self) -> (Vec<String>, Vec<String>) {
             let news = self.replica.next().await.unwrap();
             let changed = self.things.update(&news);
@@ -362,7 +364,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reader_sees_what_changed_and_no_other_kind() {
+    async fn a_reader_sees_the_changes_of_its_own_kind_only() {
         let mut node = Node::new();
         node.write("things.example/a/one", Some(r#"{"colour": "red"}"#));
         node.write("things.example/a/two", Some(r#"{"colour": "blue"}"#));
@@ -404,7 +406,7 @@ mod tests {
             "the decoded objects are kept"
         );
         assert!(
-            node.replica.seen.is_none(),
+            node.replica.last_view.is_none(),
             "the old state is not kept in memory"
         );
         node.write("things.example/a/one", None);

@@ -25,7 +25,7 @@ use super::membership::voters::Membership;
 use super::membership::workers::WorkerDesk;
 use super::protocol::client::{RpcClient, RpcError, RpcRequest};
 use super::protocol::commit::Commit;
-use super::protocol::dial::{Greeted, greet_within};
+use super::protocol::dial::{AcceptedConnection, greet_with_budget};
 use super::protocol::errors;
 use super::protocol::messages::OpenLog;
 use super::protocol::roles::Role;
@@ -55,20 +55,22 @@ const COMMIT_TIMEOUT_MS: u64 = 10_000;
 /// Pause after a failed accept, so that the loop does not spin. File descriptors may be used up.
 const ACCEPT_DELAY_MS: u64 = 100;
 
-/// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Others wait to be accepted.
+/// The maximum number of open connections: three from each of 5,000 nodes, plus a reserve. Further connections wait
+/// until they can be accepted.
 const CONNECTIONS_MAX: usize = 16_384;
-/// The maximum number of unauthenticated connections. Each may use 150 KB; an honest one ends after one request.
+/// The maximum number of unauthenticated connections. Each may use 150 KB of memory. A legitimate unauthenticated client
+/// disconnects after one request.
 const STRANGERS_MAX: usize = 512;
 /// The number of connections reserved for members, so that workers cannot lock them out.
 const CONNECTIONS_RESERVED: usize = 512;
-/// The maximum number of connections from workers. Beyond it, the address with the most connections loses one, so that
-/// one worker cannot lock the others out.
+/// The maximum number of connections from workers. At this limit, a new connection evicts a connection from the address
+/// that has the most connections. So one worker cannot lock the other workers out.
 const WORKERS_MAX: usize = CONNECTIONS_MAX / 2;
 /// The maximum number of concurrent calls per connection. Further calls stay unread, which slows down the sender.
 const CALLS_MAX: usize = 1_024;
-/// The size limit of a request from a worker or an unauthenticated client: twice the longest join token. Without it, a
-/// frame could take a quarter of a second to decode.
-const STRANGERS_FRAME_BYTES_MAX: usize = 32 << 10;
+/// The size limit of a request from a worker or an unauthenticated client. The limit is twice the size of the longest join
+/// token. Without the limit, a frame could take a quarter of a second to decode.
+const UNTRUSTED_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// The actors that handle frames.
 #[derive(Clone)]
@@ -114,22 +116,22 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                 },
             )) => {
                 if !has_slot(&speaker, slots.available_permits()) {
-                    tracing::debug!(%address, "closed a connection to the peer port: the rest is kept for members");
+                    tracing::debug!(%address, "closed a connection to the peer port: the remaining slots are reserved for members");
                     continue;
                 }
                 let (peer_router, budget) = (peer_router.clone(), budget.clone());
                 let is_stranger = speaker == Speaker::Stranger;
                 let is_member = speaker == Speaker::Member;
-                let served = async move {
+                let task = async move {
                     let _slot = slot;
-                    match greet_within(stream, &budget).await {
-                        Ok(Greeted {
+                    match greet_with_budget(stream, &budget).await {
+                        Ok(AcceptedConnection {
                             outbox,
                             mut inbox,
                             from,
                         }) => {
                             if !is_member {
-                                inbox.limit(STRANGERS_FRAME_BYTES_MAX);
+                                inbox.limit(UNTRUSTED_FRAME_BYTES_MAX);
                             }
                             if let Some(introduction) = from.filter(|_| is_member) {
                                 peer_router.peer.do_send(PeerIntroduced(introduction));
@@ -149,7 +151,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                                 () = desk.until_role_changes(&speaker, role) => {}
                             }
                         }
-                        // Otherwise any client could flood the log, and journald would drop the lines that matter.
+                        // Debug level only. Otherwise any client could flood the log, and journald would drop important lines.
                         Err(error) if is_stranger => {
                             tracing::debug!(%address, %error, "a stranger's connection to the peer port ended");
                         }
@@ -157,10 +159,10 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
                     }
                 };
                 if is_member {
-                    tokio::task::spawn_local(served);
+                    tokio::task::spawn_local(task);
                 } else {
-                    let crowd = if is_stranger { &strangers } else { &workers };
-                    tokio::task::spawn_local(crowd.admit(address.ip(), served));
+                    let limiter = if is_stranger { &strangers } else { &workers };
+                    tokio::task::spawn_local(limiter.admit(address.ip(), task));
                 }
             }
             Err(error) => {
@@ -171,7 +173,7 @@ pub async fn serve(mut listener: Box<dyn Listener>, peer_router: PeerRouter) {
     }
 }
 
-/// Whether a new connection is accepted while `free` connection slots are left.
+/// Whether a new connection is accepted while `free_slots` connection slots are left.
 fn has_slot(speaker: &Speaker, free_slots: usize) -> bool {
     *speaker == Speaker::Member || free_slots >= CONNECTIONS_RESERVED
 }
@@ -220,7 +222,7 @@ async fn serve_connection(
         };
         match frame {
             Some(Ok(frame)) if role < frame.required_role() => {
-                let Some(id) = refused_call(&frame, address, &mut has_warned) else {
+                let Some(id) = on_refused_frame(&frame, address, &mut has_warned) else {
                     break;
                 };
                 reply(&outbox, id, Err(not_allowed(speaker))).await;
@@ -233,7 +235,7 @@ async fn serve_connection(
                 }
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let slot = calls.clone().acquire_many_owned(weight(&call, role)).await;
+                let slot = calls.clone().acquire_many_owned(permits_for(&call, role)).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {
@@ -274,11 +276,11 @@ async fn serve_connection(
     }
 }
 
-/// Returns the id of a rejected frame, if it is a call. Only the first rejection on a connection is logged, so that a
-/// worker cannot flood the log.
-fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool) -> Option<u64> {
+/// Handles a frame that the sender is not allowed to send. Returns the call's id if the frame is a call. Only the first
+/// refused frame on a connection is logged, so that a worker cannot flood the log.
+fn on_refused_frame(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool) -> Option<u64> {
     if !std::mem::replace(has_warned, true) {
-        tracing::warn!(%address, "refused a worker what only members may send");
+        tracing::warn!(%address, "refused a worker's frame that only members may send");
     }
     match frame {
         FromDialler::Call { id, .. } => Some(*id),
@@ -286,9 +288,10 @@ fn refused_call(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool)
     }
 }
 
-/// The number of [`CALLS_MAX`] permits that a call takes. Image responses are large, so only eight may be in memory at
-/// once. A worker is also limited to eight calls, so that other workers do not wait behind a thousand of them.
-fn weight(call: &Call, role: Role) -> u32 {
+/// How many of a connection's [`CALLS_MAX`] permits a call takes. An image call takes an eighth of the permits, so that
+/// at most eight large responses are in memory at once. A worker's call also takes an eighth, so that other workers never
+/// wait behind a thousand calls of one worker.
+fn permits_for(call: &Call, role: Role) -> u32 {
     if role == Role::Member && !matches!(call, Call::Image(_)) {
         1
     } else {
@@ -322,14 +325,14 @@ fn session_opened(message: ToNode, answers: mpsc::Sender<ToLeader>) -> Option<Se
 async fn reply(outbox: &Outbox<FromListener>, id: u64, answer: Result<Answer, Status>) {
     let answer = FromListener::Answer { id, answer };
     if let Err(SendError::TooLarge { bytes }) = outbox.send_when_ready(&answer).await {
-        let reason = format!("done, but the answer of {bytes} bytes is too large to send");
+        let reason = format!("the call ran, but its answer ({bytes} bytes) is too large to send");
         let answer = Err(Status::internal(reason));
         drop(outbox.send(&FromListener::Answer { id, answer }));
     }
 }
 
-/// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session,
-/// because it follows another leader or too many messages are queued.
+/// Sends this node's messages to its leader over the connection. Closes the connection when the node ends the session.
+/// The node ends a session when it follows another leader, or when too many messages are queued.
 async fn send_to_leader(
     mut queued: mpsc::Receiver<ToLeader>,
     outbox: Rc<Outbox<FromListener>>,
@@ -377,9 +380,9 @@ impl PeerRouter {
         match call {
             Call::GetCertificate(request) => self.desk.issue_certificate(speaker, &request),
             Call::GetTokens(pod) => self.desk.tokens(speaker, &pod),
-            Call::GetPodCertificate(wish) => {
+            Call::GetPodCertificate(call) => {
                 let submit = self.store_service.recipient();
-                let verdict = self.desk.pod_certificate(speaker, &wish, submit).await;
+                let verdict = self.desk.pod_certificate(speaker, &call, submit).await;
                 verdict.map(Answer::PodCertificate)
             }
             Call::Image(call) => self.images.answer(call).await.map(Answer::Image),
@@ -442,7 +445,8 @@ impl PeerRouter {
     }
 
     async fn commit(&self, commit: Commit) -> Result<Answer, Status> {
-        // A former leader may learn the outcomes much later than its successor. Time out, so the caller can ask that.
+        // A former leader may learn the outcomes much later than the new leader. After the timeout, the caller can ask the
+        // new leader.
         let limit = Duration::from_millis(COMMIT_TIMEOUT_MS);
         let outcomes = timeout(limit, self.peer.send(Propose::from(commit))).await;
         let outcomes = outcomes.ok().and_then(Result::ok);

@@ -261,7 +261,7 @@ async fn put_manifest(
     // A manifest without a tag is for one platform; the index that lists it is pushed later.
     if let Version::Tag(tag) = &name.version {
         registry
-            .name(format!("{}:{tag}", name.repository), digest.clone())
+            .publish_image(format!("{}:{tag}", name.repository), digest.clone())
             .await?;
     }
     Ok(created(&name.repository, "manifests", &digest))

@@ -29,7 +29,7 @@ use crate::actors::protocol::dial;
 use crate::actors::protocol::messages::Submit;
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{LeaderMember, ProgressListeners, RaftPeer};
+use crate::actors::raft::peer::{LeaderListener, ProgressListeners, RaftPeer};
 use crate::actors::raft::transport::Peers;
 use crate::control::{Bootstrap, RootCa, controllers};
 use crate::env::Env;
@@ -96,9 +96,9 @@ impl Consensus {
             let addrs = (submit.clone(), peer.clone(), &membership);
             let sources = (&outbound, &cluster_view);
             let informer = start_informer(env, options, addrs, sources, cluster_metrics, machines);
-            let mut leader_team = vec![
-                LeaderMember::of(&membership),
-                LeaderMember::of(&informer),
+            let mut leader_listeners = vec![
+                LeaderListener::of(&membership),
+                LeaderListener::of(&informer),
                 keepers::start_manifests(env, options, &submit, &peer),
                 keepers::start_alarm(env, &submit, raft_metrics.quota_metrics()),
             ];
@@ -107,11 +107,11 @@ impl Consensus {
                 keepers::start_snapshots(env, options, &submit, archive_owner, reporting)
             });
             let (save_now, keepers) = keepers.unzip();
-            leader_team.extend(keepers.into_iter().flatten());
+            leader_listeners.extend(keepers.into_iter().flatten());
             let listeners = ProgressListeners {
                 send: start_transport(env, id, contact, peer).recipient(),
                 published: store_service.clone().recipient(),
-                leader_team,
+                leader_listeners,
             };
             actors = Some((store_service, membership, archive_owner, save_now, outbound));
             let config = options.consensus.clone();

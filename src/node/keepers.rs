@@ -27,7 +27,7 @@ use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::{SnapshotStatus, Submit};
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{LeaderMember, RaftPeer};
+use crate::actors::raft::peer::{LeaderListener, RaftPeer};
 use crate::actors::replica::Replica;
 use crate::actors::services::{self, ServiceProxy};
 use crate::actors::worker::folders::{self, Folders};
@@ -67,7 +67,7 @@ pub(super) fn start_manifests(
     options: &Options,
     submit: &Recipient<Submit>,
     peer: &Addr<RaftPeer>,
-) -> LeaderMember {
+) -> LeaderListener {
     let manifests = Manifests::new(manifests::Dependencies {
         manifests: options.manifests.clone(),
         peer: peer.clone(),
@@ -76,7 +76,7 @@ pub(super) fn start_manifests(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    LeaderMember::of(&manifests.start())
+    LeaderListener::of(&manifests.start())
 }
 
 /// Starts the actor that warns when the cluster's state reaches its size quota.
@@ -84,9 +84,9 @@ pub(super) fn start_alarm(
     env: &Env,
     submit: &Recipient<Submit>,
     metrics: QuotaMetrics,
-) -> LeaderMember {
+) -> LeaderListener {
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
-    LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, metrics).start())
+    LeaderListener::of(&StateAlarm::new(submit.clone(), clock, entropy, metrics).start())
 }
 
 /// Makes the actor that starts and stops the cloud's machines.
@@ -141,7 +141,7 @@ pub(super) fn start_snapshots(
     submit: &Recipient<Submit>,
     archive_owner: ArchiveOwner,
     (metrics, status_sender): (SnapshotMetrics, watch::Sender<Option<SnapshotStatus>>),
-) -> (Recipient<SaveNow>, Vec<LeaderMember>) {
+) -> (Recipient<SaveNow>, Vec<LeaderListener>) {
     let node_lists = NodeLists::new(archive_owner.clone(), metrics.clone()).start();
     let snapshots = Snapshots::new(snapshots::Dependencies {
         archive_owner,
@@ -153,7 +153,7 @@ pub(super) fn start_snapshots(
         status_sender,
     })
     .start();
-    let members = vec![LeaderMember::of(&node_lists), LeaderMember::of(&snapshots)];
+    let members = vec![LeaderListener::of(&node_lists), LeaderListener::of(&snapshots)];
     (snapshots.recipient(), members)
 }
 

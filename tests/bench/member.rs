@@ -107,7 +107,7 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
                 .start()
                 .recipient(),
             published,
-            leader_team: Vec::new(),
+            leader_listeners: Vec::new(),
         };
         RaftPeer::new(id, Config::default(), clock, entropy, listeners, metrics)
     });

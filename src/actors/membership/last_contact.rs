@@ -1,10 +1,11 @@
 //! [`LastContact`] records when each node last responded in its session with this leader. A node may become a member
 //! only if it responded recently.
 //!
-//! The Node's Ready condition is not enough. It stays true for ten seconds after the process dies, and for ten more
-//! under a new leader, and a dead standby would take the place of a living one. When a member is removed, its last
-//! contact is deleted, because it may have been removed for being silent. It must respond again, which takes a living
-//! node at most one poll interval.
+//! The Node's Ready condition is not enough. The condition stays true for ten seconds after the process dies, and for
+//! ten more seconds under a new leader. In that time, a dead node could be chosen instead of a living node.
+//!
+//! When a member is removed, its last response is forgotten, because the member may have been removed for not
+//! responding. The node must then respond again. A living node does so within one poll interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,32 +23,32 @@ pub struct NodeContact(pub PeerId);
 /// The time of each node's last response to the leader.
 #[derive(Debug, Default)]
 pub(super) struct LastContact {
-    heard_at: BTreeMap<PeerId, Instant>,
+    last_response_at: BTreeMap<PeerId, Instant>,
     members: BTreeSet<PeerId>,
 }
 
 impl LastContact {
     /// Records an answer of a node.
     pub(super) fn on_response(&mut self, id: PeerId, now: Instant) {
-        self.heard_at.insert(id, now);
+        self.last_response_at.insert(id, now);
     }
 
     /// Sets the present members, and forgets the contacts of those that were removed.
     pub(super) fn on_members(&mut self, members: impl Iterator<Item = PeerId>) {
         let previous = std::mem::replace(&mut self.members, members.collect());
         for removed in previous.difference(&self.members) {
-            self.heard_at.remove(removed);
+            self.last_response_at.remove(removed);
         }
     }
 
     /// Removes the nodes for which `is_known` returns false.
     pub(super) fn retain(&mut self, is_known: impl Fn(PeerId) -> bool) {
-        self.heard_at.retain(|id, _| is_known(*id));
+        self.last_response_at.retain(|id, _| is_known(*id));
     }
 
     /// How long a node has not answered; [`Duration::MAX`] if it never did.
     pub(super) fn silence(&self, id: PeerId, now: Instant) -> Duration {
-        let last = self.heard_at.get(&id);
+        let last = self.last_response_at.get(&id);
         last.map_or(Duration::MAX, |last| now.duration_since(*last))
     }
 }

@@ -1,4 +1,5 @@
-//! Chooses the voter to which a leader transfers leadership when its node shuts down, and limits how often it tries.
+//! Chooses the voter to which a leader transfers leadership when the leader's node shuts down. Also limits how often
+//! the leader tries a transfer.
 //!
 //! `membership/voters.rs` asks for the transfer; the Raft core performs it (`raft/transfer.rs`).
 
@@ -11,11 +12,11 @@ use tokio::time::Instant;
 
 use crate::raft::{Candidate, PeerId, Status};
 
-/// A voter that was silent for longer is not chosen. It is unlikely to take over within an election timeout, after
-/// which the core aborts the transfer.
-const SILENT_MS_MAX: u64 = 500;
-/// Pause between two attempts. During an attempt nothing can be written, so attempts take a quarter of the time at
-/// most.
+/// A voter that has not responded for longer than this is not chosen. Such a voter is unlikely to take over within an
+/// election timeout, and after that timeout the Raft core aborts the transfer.
+const SILENCE_MS_MAX: u64 = 500;
+/// The delay between two attempts. The cluster accepts no writes during an attempt. With this delay, writes are blocked
+/// for at most a quarter of the time.
 const RETRY_DELAY_MS: u64 = 2_000;
 
 /// Whether this node is about to go away.
@@ -24,8 +25,8 @@ pub enum Leaving {
     /// No shutdown is expected.
     #[default]
     No,
-    /// Its machine may be paused or terminated soon. Leadership is transferred only once, so that it does not keep
-    /// moving if all machines are at risk.
+    /// The node's machine may be paused or terminated soon. Leadership is transferred only once. Otherwise leadership
+    /// would move from node to node forever if all machines are at risk.
     AtRisk,
     /// Its machine has received a termination notice.
     Announced,
@@ -33,7 +34,7 @@ pub enum Leaving {
     Now,
 }
 
-/// Transfer leadership if this node goes away and another one can lead.
+/// Reports whether this node is about to go away. If it is, the node transfers leadership to a suitable voter.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct Leave(pub Leaving);
@@ -51,8 +52,8 @@ impl ShutdownTransfer {
         self.leaving
     }
 
-    /// Sets the value. `Now` is final. It also lets the next attempt start at once, because the process has only a
-    /// second or so left.
+    /// Records whether this node is leaving. Once the value is `Now`, it never changes again. `Now` also lets the next
+    /// attempt start at once, because the process will exit in about a second.
     pub(super) fn on_leave(&mut self, leaving: Leaving) {
         if self.leaving == Leaving::Now {
             return;
@@ -81,9 +82,11 @@ impl ShutdownTransfer {
     }
 }
 
-/// Chooses the voter to which a leader transfers leadership. Candidates have responded recently, are not known to have
-/// exited, and are not about to shut down. Among them, the one with the longest log wins. A process that is about to
-/// exit also accepts a voter with a termination notice, because that is better than an election.
+/// Chooses the voter to which a leader transfers leadership. A voter qualifies if it has responded recently, is not
+/// known to have exited, and is not about to shut down. Of these voters, the one with the longest log is chosen.
+///
+/// With [`Leaving::Now`], a voter with a termination notice also qualifies, because any transfer is better than an
+/// election.
 pub(super) fn successor(
     status: &Status,
     candidates: &BTreeMap<PeerId, Candidate>,
@@ -96,7 +99,7 @@ pub(super) fn successor(
         .filter(|peer| *peer != status.id && !is_dead(peer))
         .filter(|peer| leaving == Leaving::Now || !is_evicting(peer))
         .filter_map(|peer| Some((peer, status.progress.get(&peer)?)))
-        .filter(|(_, progress)| progress.silent < Duration::from_millis(SILENT_MS_MAX))
+        .filter(|(_, progress)| progress.silent < Duration::from_millis(SILENCE_MS_MAX))
         .filter(|(_, progress)| !progress.gone)
         .min_by_key(|(peer, progress)| (is_evicting(peer), Reverse(progress.matched), *peer))
         .map(|(peer, _)| peer)
@@ -107,7 +110,8 @@ mod tests {
     use super::*;
     use crate::raft::{Configuration, PeerProgress, Role};
 
-    /// Peer 1 leads. Each voter has a matched index, a silence in milliseconds, and perhaps a termination notice.
+    /// Peer 1 is the leader. Each voter is `(id, matched index, milliseconds without a response, has a termination
+    /// notice)`.
     fn successor_of(voters: &[(u64, u64, u64, bool)], leaving: Leaving) -> Option<u64> {
         let progress = |matched, silent| PeerProgress {
             matched,
@@ -172,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_at_risk_gives_leadership_away_once() {
+    fn a_machine_at_risk_transfers_leadership_only_once() {
         let mut shutdown = ShutdownTransfer::default();
         shutdown.on_leave(Leaving::AtRisk);
         shutdown.on_attempt();

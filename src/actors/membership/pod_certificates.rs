@@ -1,8 +1,8 @@
 //! Handles a node's request for a pod certificate on the leader: creates the PodCertificateRequest, and returns the
 //! signer's result.
 //!
-//! An attacker may control the node, so the node chooses only the key. The pod's identity and the requested certificate
-//! come from the store, as Kubernetes' `NodeRestriction` requires.
+//! An attacker may control the node, so the node may choose only the public key. The leader reads the pod's identity
+//! and the certificate's parameters from the store, as Kubernetes' `NodeRestriction` requires.
 
 use actix::Recipient;
 use k8s_openapi::ByteString;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::workers::{WorkerDesk, owns_node_name};
 use crate::actors::protocol::errors;
 use crate::actors::protocol::messages::Submit;
-use crate::actors::protocol::workers::PodCertificateWish;
+use crate::actors::protocol::workers::PodCertificateCall;
 use crate::env::network::Speaker;
 use crate::resource::pod_certificate::{Source, Verdict};
 use crate::resource::{Deletion, Precondition, Request, ResourceName, Status, Verb, Writer};
@@ -23,18 +23,20 @@ const WRITER: Writer = Writer {
 };
 const GROUP: &str = "certificates.k8s.io";
 const PLURAL: &str = "podcertificaterequests";
-/// The size limit of a stub PKCS #10 request. One for a P-384 key has about 250 bytes.
+/// The size limit of a stub: a PKCS #10 request that contains only a public key. A stub for a P-384 key has about 250
+/// bytes.
 const STUB_BYTES_MAX: usize = 1_024;
 
 impl WorkerDesk {
-    /// Returns the state of the request for this key, and creates the request if it does not exist.
+    /// Returns the state of the PodCertificateRequest for the public key in `call`. Creates the PodCertificateRequest
+    /// if it does not exist.
     pub async fn pod_certificate(
         &self,
         speaker: &Speaker,
-        wish: &PodCertificateWish,
+        call: &PodCertificateCall,
         submit: Recipient<Submit>,
     ) -> Result<Verdict, Status> {
-        let (verdict, write) = decide(&self.view()?, speaker, wish)?;
+        let (verdict, write) = decide(&self.view()?, speaker, call)?;
         let Some(write) = write else {
             return Ok(verdict);
         };
@@ -54,19 +56,20 @@ fn read_object(view: &View, key: &str) -> Option<Value> {
     serde_json::from_slice(&view.get(key)?.value).ok()
 }
 
-/// Returns the stored pod and its certificate source, if the pod is on the requesting node and has not ended.
+/// Returns the stored pod and its `podCertificate` volume source. Returns `None` unless the pod is on the requesting
+/// node and has not ended.
 fn authorized_source(
     view: &View,
     speaker: &Speaker,
-    wish: &PodCertificateWish,
+    call: &PodCertificateCall,
 ) -> Option<(Value, Source)> {
     let pod = read_object(
         view,
-        &format!("pods/{}/{}", wish.pod.namespace, wish.pod.name),
+        &format!("pods/{}/{}", call.pod.namespace, call.pod.name),
     );
-    let pod = pod.filter(|pod| pod["metadata"]["uid"] == wish.pod.uid)?;
+    let pod = pod.filter(|pod| pod["metadata"]["uid"] == call.pod.uid)?;
     let node = pod["spec"]["nodeName"].as_str()?;
-    let is_its_node = match speaker {
+    let is_from_pods_node = match speaker {
         Speaker::Member => true,
         Speaker::Worker(worker) => worker.node == node && owns_node_name(view, worker),
         Speaker::Stranger => false,
@@ -75,7 +78,7 @@ fn authorized_source(
         pod["status"]["phase"].as_str(),
         Some("Succeeded" | "Failed")
     );
-    let source = Source::find(&pod, wish.source).filter(|_| is_its_node && !has_ended);
+    let source = Source::find(&pod, call.source).filter(|_| is_from_pods_node && !has_ended);
     Some((pod, source?))
 }
 
@@ -83,12 +86,12 @@ fn authorized_source(
 fn decide(
     view: &View,
     speaker: &Speaker,
-    wish: &PodCertificateWish,
+    call: &PodCertificateCall,
 ) -> Result<(Verdict, Option<Request>), Status> {
     let not_found = || Status::new(404, "NotFound", "no such pod with that source on this node");
-    let (pod, source) = authorized_source(view, speaker, wish).ok_or_else(not_found)?;
-    let namespace = &wish.pod.namespace;
-    if wish.stub.len() > STUB_BYTES_MAX {
+    let (pod, source) = authorized_source(view, speaker, call).ok_or_else(not_found)?;
+    let namespace = &call.pod.namespace;
+    if call.stub.len() > STUB_BYTES_MAX {
         return Err(Status::bad_request("the PKCS #10 request is too large"));
     }
     let (resource, name) = (
@@ -97,20 +100,20 @@ fn decide(
     );
     let stored = read_object(view, &format!("{PLURAL}.{GROUP}/{namespace}/{name}"));
     if let Some(stored) = &stored {
-        if stored["spec"]["podUID"] != wish.pod.uid {
+        if stored["spec"]["podUID"] != call.pod.uid {
             let reason = format!("PodCertificateRequest {name:?} is another pod's");
             return Ok((Verdict::Refused(reason), None));
         }
-        if stored["spec"]["stubPKCS10Request"] == json!(ByteString(wish.stub.to_vec())) {
+        if stored["spec"]["stubPKCS10Request"] == json!(ByteString(call.stub.to_vec())) {
             return Ok((Verdict::of(stored), None));
         }
     }
-    if !CertificateRequest::is_stub(&wish.stub) {
+    if !CertificateRequest::is_stub(&call.stub) {
         let reason = "the PKCS #10 request must be signed with its key, and name nothing else";
         return Err(Status::bad_request(reason));
     }
     if let Some(stored) = stored {
-        // The stored request is for the previous key. The node's next call creates the new one.
+        // The stored request is for the pod's previous key, so delete it. The node's next call creates a new request.
         let precondition = Precondition {
             uid: stored["metadata"]["uid"].as_str().map(str::to_owned),
             resource_version: None,
@@ -131,7 +134,7 @@ fn decide(
         let reason = format!("serviceaccount {account:?} not found");
         return Ok((Verdict::Refused(reason), None));
     };
-    let request = source.request(&pod, &account, &node, &wish.stub);
+    let request = source.request(&pod, &account, &node, &call.stub);
     Ok((
         Verdict::Pending,
         Some(WRITER.create(resource, namespace, request)),

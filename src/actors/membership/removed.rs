@@ -1,9 +1,12 @@
-//! Detects that this node is no longer a member. It gets no notification, because a leader only contacts members.
+//! Detects that this node is no longer a member. A removed node gets no notification, because a leader only contacts
+//! members.
 //!
-//! A member that is partitioned for long enough is replaced. Its state is then outdated, and its Raft peer would wait
-//! for a leader forever. The only proof of removal is a leader whose member list does not include this node. The
-//! members that this node knew may all be gone or no longer vote. But they, or this node itself, may have a session
-//! with the leader and so know its address.
+//! The leader replaces a member that is partitioned for long enough. The removed node then has an outdated state, and
+//! its Raft peer would wait for a leader forever. The only proof of removal is a leader whose member list does not
+//! include this node.
+//!
+//! To find the leader, this node asks the members that it last knew, and also itself. These nodes may no longer be
+//! voters, but any of them may have a session with the leader, and then knows the leader's address.
 
 use std::collections::BTreeSet;
 
@@ -14,20 +17,20 @@ use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::Identity;
 use crate::actors::raft::cluster_view::ClusterView;
 
-/// The maximum number of request rounds: to the known members, to the leader that they name, and to its successor if
-/// that leader has just lost leadership.
+/// The maximum number of request rounds. Round 1 asks the known members. Round 2 asks the leader that they name. Round
+/// 3 asks the next leader, in case the leader of round 2 has just lost leadership.
 const ROUNDS_MAX: usize = 3;
 
 /// Whether the cluster has removed this node. Asks the members that this node last knew, itself included, and the leaders
 /// that they name.
-pub(crate) async fn is_removed(known: ClusterView, rpc_client: Addr<RpcClient>) -> bool {
-    let soft_state = &known.soft_state;
-    // A later epoch counts too: it began without this node.
+pub(crate) async fn is_removed(cluster_view: ClusterView, rpc_client: Addr<RpcClient>) -> bool {
+    let soft_state = &cluster_view.soft_state;
+    // A later epoch of the same cluster counts too, because that epoch began without this node.
     let is_ours = |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
-    let mut addresses: BTreeSet<String> = known.contacts().map(|contact| contact.address).collect();
-    let mut asked = BTreeSet::new();
+    let mut addresses: BTreeSet<String> = cluster_view.contacts().map(|contact| contact.address).collect();
+    let mut asked_addresses = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
-        addresses.retain(|address| asked.insert(address.clone()));
+        addresses.retain(|address| asked_addresses.insert(address.clone()));
         let requests = addresses
             .iter()
             .map(|address| ask_identity(&rpc_client, address));

@@ -1,5 +1,5 @@
-//! [`Membership`] runs on the leader. It admits new incarnations, keeps enough living voters, and transfers leadership
-//! when this node goes away.
+//! [`Membership`] runs on the leader. It admits new incarnations (an incarnation is one run of a node's process), keeps
+//! enough living voters, and transfers leadership when this node goes away.
 //!
 //! `plan_membership` in `crate::raft` chooses the voters. This file provides its inputs: the Node objects and the
 //! peers' progress. `admission.rs` decides which process may have a node's name.
@@ -38,21 +38,21 @@ use token_limit::TokenLimit;
 mod known_nodes;
 mod token_limit;
 
-/// How often the leader checks whether the membership should change: well under the second after which a caught-up
-/// learner may be promoted.
+/// How often the leader checks whether the membership should change. A learner may be promoted one second after it has
+/// caught up, so this interval is much shorter than a second.
 const CHECK_INTERVAL_MS: u64 = 200;
-/// After this time without a write and without a lagging member, the leader checks only every [`timers::GRID`].
+/// If there was no write and no lagging member for this long, the leader slows down to one check per [`timers::GRID`].
 const FAST_CHECK_PERIOD: Duration = Duration::from_secs(3);
-/// A node that was heard within this time keeps its name. A process on another machine must wait or choose another
-/// name.
+/// A node that has responded within this time keeps its name. A process on another machine that wants the same name
+/// must wait, or choose another name.
 const NAME_TIMEOUT_MS: u64 = 10_000;
 /// Node label that holds the failure domain.
-const ZONE: &str = "topology.kubernetes.io/zone";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// A membership change was tried.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Changed {
+struct ReconfigureFinished {
     change: Change,
     result: Result<(), raft::Rejected>,
 }
@@ -81,14 +81,15 @@ pub struct Membership {
     nodes: KnownNodes,
     token_limit: TokenLimit,
     /// Whether a check or a change is under way.
-    busy: bool,
+    is_busy: bool,
     /// Whether to check again as soon as the current check or change ends.
     should_recheck: bool,
     /// Fires at the next periodic check.
     timer: Option<SpawnHandle>,
     /// Until this time, checks are [`CHECK_INTERVAL_MS`] apart.
     fast_checks_until: Instant,
-    /// Tracks a shutdown that this process announced itself. Announcements from elsewhere are in its Node object.
+    /// Tracks a shutdown that this process announced itself. A shutdown that another program announced is stored in
+    /// this node's Node object instead.
     shutdown: ShutdownTransfer,
     cloud: InstanceStatuses,
     last_contact: LastContact,
@@ -113,7 +114,7 @@ impl Membership {
             view: None,
             nodes: KnownNodes::default(),
             token_limit: TokenLimit::default(),
-            busy: false,
+            is_busy: false,
             should_recheck: false,
             timer: None,
             fast_checks_until: Instant::now(),
@@ -123,9 +124,11 @@ impl Membership {
         }
     }
 
-    /// Returns all nodes that could be members, by incarnation. A node is proven dead if a later process has its name
-    /// on its machine, or if the cloud reports it as gone. The same machine id alone is no proof: a machine may run
-    /// several nodes, and cloned machines share their ids. The machine id that a worker reports is not trusted.
+    /// Returns all nodes that could be members, by incarnation.
+    ///
+    /// A node is proven dead if the cloud reports its machine as gone, or if a later process has registered with the
+    /// same node name and the same machine id. The machine id alone is no proof, because a machine may run several
+    /// nodes, and cloned machines share their ids. The machine id that a worker reports is not trusted.
     fn candidates(&self, status: &raft::Status) -> BTreeMap<PeerId, Candidate> {
         let mut candidates = BTreeMap::new();
         for (id, bytes) in &status.configuration.contacts {
@@ -133,23 +136,23 @@ impl Membership {
                 continue;
             };
             let node = self.nodes.named(&contact.name);
-            let superseded = node.is_some_and(|new| {
-                let is_member = new.contact.token.is_none();
-                is_member && new.id != *id && new.contact.machine_id == contact.machine_id
+            let is_superseded = node.is_some_and(|name_holder| {
+                let is_member = name_holder.contact.token.is_none();
+                is_member && name_holder.id != *id && name_holder.contact.machine_id == contact.machine_id
             });
-            let own = node.filter(|node| node.id == *id);
+            let current_node = node.filter(|node| node.id == *id);
             candidates.insert(
                 *id,
                 Candidate {
-                    proven_dead: superseded || self.cloud.is_gone(*id),
-                    evicting: own.is_some_and(|node| node.candidate.evicting),
+                    proven_dead: is_superseded || self.cloud.is_gone(*id),
+                    evicting: current_node.is_some_and(|node| node.candidate.evicting),
                     ..candidate(&contact)
                 },
             );
         }
         for node in self.nodes.iter() {
             candidates.entry(node.id).or_insert_with(|| Candidate {
-                // Its Node stays ready for a few seconds, which must not make it a member again.
+                // A dead node's Node object stays Ready for a few seconds. The node must not become a member again.
                 proven_dead: self.cloud.is_gone(node.id),
                 silent: self.silence(node),
                 ..node.candidate.clone()
@@ -169,19 +172,19 @@ impl Membership {
 
     /// Checks the membership as soon as possible.
     fn check_soon(&mut self, ctx: &mut Context<Self>) {
-        self.should_recheck = self.busy;
+        self.should_recheck = self.is_busy;
         self.start_check(ctx);
     }
 
     /// Called when a check or change has ended. Starts the next check if one was requested meanwhile.
     fn finish_check(&mut self, ctx: &mut Context<Self>) {
-        self.busy = false;
+        self.is_busy = false;
         if std::mem::take(&mut self.should_recheck) {
             self.start_check(ctx);
         }
     }
 
-    /// Whether the events announce the end of this incarnation's machine.
+    /// Whether the events contain a termination notice for this process.
     fn has_own_termination_notice(&self, events: &[Event]) -> bool {
         let nodes = events.iter().filter(|e| e.key.starts_with("nodes/"));
         let mut nodes = nodes.filter_map(|event| event.current.as_ref());
@@ -192,15 +195,15 @@ impl Membership {
         })
     }
 
-    /// Transfers leadership if this node goes away and another one can lead. Returns whether it tried.
+    /// Transfers leadership if this node is going away and another voter can lead. Returns whether a transfer started.
     fn transfer_leadership(
         &mut self,
         status: &raft::Status,
         candidates: &BTreeMap<PeerId, Candidate>,
     ) -> bool {
-        let announced = candidates.get(&self.id).is_some_and(|own| own.evicting);
+        let has_notice = candidates.get(&self.id).is_some_and(|node| node.evicting);
         let leaving = self.shutdown.leaving();
-        if leaving == Leaving::No && !announced {
+        if leaving == Leaving::No && !has_notice {
             return false;
         }
         let next = successor(status, candidates, leaving).filter(|_| !self.shutdown.must_wait());
@@ -213,8 +216,8 @@ impl Membership {
         true
     }
 
-    /// Asks the cloud about silent members. Nothing waits for the answer.
-    fn ask_cloud(&mut self, status: &raft::Status, ctx: &mut Context<Self>) {
+    /// Asks the cloud whether the machines of unresponsive members still exist. The answer arrives as `InstancesGone`.
+    fn query_cloud(&mut self, status: &raft::Status, ctx: &mut Context<Self>) {
         let me = ctx.address();
         if let Some(query) = self.cloud.next_query(status) {
             let request = async move { me.do_send(InstancesGone(query.await)) };
@@ -248,10 +251,10 @@ impl Membership {
     }
 
     fn start_check(&mut self, ctx: &mut Context<Self>) {
-        if self.view.is_none() || self.busy {
+        if self.view.is_none() || self.is_busy {
             return;
         }
-        self.busy = true;
+        self.is_busy = true;
         let (peer, me) = (self.peer.clone(), ctx.address());
         let read = async move {
             // No answer means that the node is stopping.
@@ -270,7 +273,7 @@ fn candidate(contact: &Contact) -> Candidate {
         silent: Duration::ZERO,
         contact: contact.encode(),
         may_vote: contact.may_vote,
-        zone: contact.labels.get(ZONE).cloned().unwrap_or_default(),
+        zone: contact.labels.get(ZONE_LABEL).cloned().unwrap_or_default(),
         evicting: false,
         name: contact.name.clone(),
     }
@@ -292,7 +295,7 @@ impl Handler<BecameLeader> for Membership {
         self.speed_up_checks(ctx);
         self.nodes = KnownNodes::default();
         self.last_contact = LastContact::default();
-        self.busy = false;
+        self.is_busy = false;
         self.shutdown.on_leadership();
         if self.shutdown.leaving() != Leaving::No {
             self.check_soon(ctx);
@@ -357,7 +360,7 @@ impl Handler<StatusRead> for Membership {
         let candidates = self.candidates(&status);
         self.cloud.retain(|id| candidates.contains_key(&id));
         self.last_contact.retain(|id| candidates.contains_key(&id));
-        self.ask_cloud(&status, ctx);
+        self.query_cloud(&status, ctx);
         if self.transfer_leadership(&status, &candidates) {
             return self.finish_check(ctx);
         }
@@ -369,7 +372,7 @@ impl Handler<StatusRead> for Membership {
         let (peer, me) = (self.peer.clone(), ctx.address());
         let reconfigure = async move {
             if let Ok(result) = peer.send(Reconfigure(change.clone())).await {
-                me.do_send(Changed { change, result });
+                me.do_send(ReconfigureFinished { change, result });
             }
         };
         ctx.spawn(reconfigure.into_actor(self));
@@ -387,10 +390,10 @@ impl Handler<InstancesGone> for Membership {
     }
 }
 
-impl Handler<Changed> for Membership {
+impl Handler<ReconfigureFinished> for Membership {
     type Result = ();
 
-    fn handle(&mut self, Changed { change, result }: Changed, ctx: &mut Self::Context) {
+    fn handle(&mut self, ReconfigureFinished { change, result }: ReconfigureFinished, ctx: &mut Self::Context) {
         self.finish_check(ctx);
         match result {
             Ok(()) => tracing::info!(?change, "changing the membership"),
@@ -420,7 +423,8 @@ impl Handler<Admit> for Membership {
                 .await
                 .map_err(stopping)?
                 .ok_or_else(not_leader)?;
-            // A superseded process exits, so only a leader that a quorum has confirmed may report that.
+            // A process exits when it is told that a later process has taken its name. So that answer must be based on
+            // the newest state, and a quorum must first confirm that this node still leads.
             let view = if request.again {
                 let newest = peer.send(ReadIndex).await.map_err(stopping)?;
                 newest.map_err(|_| not_leader())?
@@ -449,7 +453,7 @@ impl Handler<Admit> for Membership {
                 let probe = holder.needs_probe(&request);
                 let probe = probe.then(|| ask_identity(&rpc_client, &holder.contact.address));
                 let answer = OptionFuture::from(probe).await.flatten();
-                let occupant = answer.and_then(|who| holder.occupant(who.id, &who.contact));
+                let occupant = answer.and_then(|peer| holder.occupant(peer.id, &peer.contact));
                 holder.check_takeover(&request, occupant)?;
             }
             let Admit { id, contact, .. } = request;
@@ -475,7 +479,8 @@ fn stored_node(view: &View, name: &str) -> Option<(Node, Revision)> {
     Some((node, record.mod_revision))
 }
 
-/// Whether a node responded recently. Raft tracks that for members, and the Ready condition for other nodes.
+/// Whether a node responded recently. For a member, this uses Raft's progress. For any other node, this uses the Node's
+/// Ready condition.
 fn is_alive(status: &raft::Status, id: PeerId, node: &Node) -> bool {
     let timeout = Duration::from_millis(NAME_TIMEOUT_MS);
     match status.progress.get(&id) {

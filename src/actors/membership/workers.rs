@@ -1,5 +1,6 @@
-//! [`WorkerDesk`] serves workers, the nodes that do not have the cluster's secret. It issues certificates for their join
-//! tokens, admits them with the identity in their certificates, and creates the tokens of their pods.
+//! [`WorkerDesk`] serves workers, the nodes that do not have the cluster's secret. It issues a certificate to a worker
+//! that presents a join token, admits the worker with the identity in that certificate, and creates the service account
+//! tokens of the worker's pods.
 //!
 //! An attacker may control a worker. So nothing that a worker reports about itself is trusted, except its addresses and
 //! the states of its own pods.
@@ -32,14 +33,15 @@ use crate::resource::rbac::{REVOKED, Revoked};
 use crate::resource::request::names;
 use crate::store::{Revision, View};
 
-/// The time after which a worker renews its certificate, long before it expires. During a rotation of the secret, all
-/// workers therefore trust the new secret after ten minutes.
+/// The time after which a worker renews its certificate, long before the certificate expires. So when the cluster's
+/// secret is rotated, all workers trust the new secret within ten minutes.
 const RENEW_AFTER_SECONDS: u64 = 600;
 /// How long an unauthenticated client may stay connected. It can only request a certificate.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The size limit of a worker's contact. Every node has a copy, and Nodes are exempt from the state's quota.
+/// The size limit of a worker's [`Contact`]. The limit is needed because every node keeps a copy of each contact, and
+/// Node objects may exceed the state's quota.
 const CONTACT_BYTES_MAX: usize = 16 << 10;
-/// How often an open connection is checked for a revocation of its worker.
+/// How often to check whether the worker on an open connection has been revoked.
 const ROLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves workers.
@@ -61,8 +63,8 @@ pub struct WorkerDesk {
     pub queue: CallQueue,
 }
 
-/// Starts calls one at a time, and yields to other tasks between them, because a signature takes a millisecond on the
-/// thread that Raft uses. Clones share the same queue.
+/// Starts workers' calls one at a time, and yields to other tasks between two calls. A call may sign something, which
+/// takes a millisecond on the thread that also runs Raft. Clones share the same queue.
 #[derive(Clone)]
 pub struct CallQueue(Rc<Semaphore>);
 
@@ -87,8 +89,8 @@ fn forbidden(reason: impl Into<String>) -> Status {
     Status::new(403, "Forbidden", reason)
 }
 
-/// Rejects a worker that wants the name of a node with the cluster's secret, whatever its token allows. The worker
-/// would get that node's pods and their tokens, and could make a voter count as dead.
+/// Rejects a worker that wants the name of a node that has the cluster's secret, even if the worker's token allows the
+/// name. Otherwise the worker would get that node's pods and their tokens, and could make a voter count as dead.
 pub(super) fn check_worker_name(view: &View, name: &str) -> Result<(), Status> {
     let holder = view.get(&format!("nodes//{name}"));
     let holder = holder.and_then(|record| registration::node(&record.value));
@@ -101,8 +103,8 @@ pub(super) fn check_worker_name(view: &View, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Like [`check_worker_name`], for members whose Node was deleted or is not written yet. Such a
-/// member would consider itself superseded and exit.
+/// Like [`check_worker_name`], but protects members whose Node object was deleted or is not written yet. If a worker took
+/// the name of such a member, the member would conclude that a later process had replaced it, and would exit.
 pub(super) fn reject_member_name(members: &Configuration, name: &str) -> Result<(), Status> {
     let contacts = members.contacts.values();
     let mut contacts = contacts.filter_map(|bytes| Contact::decode(bytes).ok());
@@ -121,13 +123,14 @@ pub(super) fn check_unique_id(view: &View, name: &str, id: PeerId) -> Result<(),
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
     let mut holders = candidates.filter_map(|node| registration::node(node));
-    if holders.any(|(_, own, other)| own == id && other.name != name) {
+    if holders.any(|(_, other_id, other)| other_id == id && other.name != name) {
         return Err(forbidden(format!("another node has the incarnation {id}")));
     }
     Ok(())
 }
 
-/// Rejects invalid label values. A repeated registration is not validated, and no client could cordon such a Node.
+/// Rejects invalid label values. When a node registers again, its Node object is written without validation. An invalid
+/// label would then make every client's update of that Node fail, for example `kubectl cordon`.
 fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
     let error = labels.values().find_map(|value| names::label_value(value));
     error.map_or(Ok(()), |reason| {
@@ -135,8 +138,8 @@ fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), Status> {
     })
 }
 
-/// Rejects a worker that uses another worker's WireGuard key, which would cut off the other worker's pods. A member's
-/// key needs no check, because the member keeps it anyway.
+/// Rejects a worker that uses another worker's WireGuard key, because the other worker's pods would become unreachable.
+/// Members' keys need no check: if a worker uses a member's key, the key stays with the member.
 pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Status> {
     let Some(key) = &contact.pod_network.public_key else {
         return Ok(());
@@ -146,11 +149,11 @@ pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Sta
     let nodes = view.range("nodes/").map(|(_, record)| &record.value);
     let candidates = nodes.filter(|node| finder.find(node).is_some());
     let mut holders = candidates.filter_map(|node| registration::node(node));
-    let is_rival = |other: &Contact| {
+    let has_conflict = |other: &Contact| {
         let is_same_key = other.pod_network.public_key.as_ref() == Some(key);
         is_same_key && other.token.is_some() && other.name != contact.name
     };
-    match holders.find(|(_, _, other)| is_rival(other)) {
+    match holders.find(|(_, _, other)| has_conflict(other)) {
         None => Ok(()),
         Some((_, _, Contact { name, .. })) => Err(forbidden(format!(
             "the worker {name:?} has the same WireGuard key, and one machine can be only one worker: if that was this machine's \
@@ -159,8 +162,8 @@ pub(super) fn check_unique_key(view: &View, contact: &Contact) -> Result<(), Sta
     }
 }
 
-/// Whether this certificate belongs to the process that joined under its name. With a stolen token, other processes can
-/// get certificates for that name too.
+/// Whether this certificate belongs to the process that registered the Node with the certificate's node name. With a
+/// stolen token, other processes can get certificates for the same node name.
 pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
     let holder = view.get(&format!("nodes//{}", worker.node));
     let holder = holder.and_then(|record| registration::node(&record.value));
@@ -172,25 +175,26 @@ pub(super) fn owns_node_name(view: &View, worker: &WorkerCertificate) -> bool {
     })
 }
 
-/// Returns the keys that issue certificates for a token. A token of the old secret gets a certificate of the old secret,
-/// which becomes invalid with that secret unless the node joins and renews it.
-fn issuers(secret: &ClusterSecret, token: &str) -> JoinTokens {
+/// Returns the keys that issue certificates for a token. During a rotation, a token that was signed with the old secret
+/// gets a certificate that is also signed with the old secret. That certificate becomes invalid when the old secret is
+/// removed, unless the node has joined and renewed its certificate by then.
+fn issuer_for_token(secret: &ClusterSecret, token: &str) -> JoinTokens {
     let old = secret.split().get(1).map(JoinTokens::new);
     let old = old.filter(|old| old.read(token).is_some());
     old.unwrap_or_else(|| JoinTokens::new(secret))
 }
 
-/// What a token allows, if a node may join with it now.
+/// Returns the token's permissions. Fails if the token has expired, or if it is invalid (`allowed` is `None`).
 fn check_token(allowed: Option<Allowed>, now: SystemTime) -> Result<Allowed, Status> {
     let allowed = allowed.ok_or_else(|| {
         forbidden("this token is not of this cluster's secret: make a new one with `kagero token`")
     })?;
-    let since = now.duration_since(SystemTime::UNIX_EPOCH);
-    let has_expired = |ends: u64| since.is_ok_and(|now| now.as_secs() > ends);
+    let unix_time = now.duration_since(SystemTime::UNIX_EPOCH);
+    let has_expired = |expiry: u64| unix_time.is_ok_and(|now| now.as_secs() > expiry);
     if allowed.ends.is_some_and(has_expired) {
         let token = &allowed.token;
         return Err(forbidden(format!(
-            "the time of the token {token:?} is over: make a new one with `kagero token`"
+            "the token {token:?} has expired: make a new one with `kagero token`"
         )));
     }
     Ok(allowed)
@@ -206,15 +210,15 @@ impl WorkerDesk {
     /// Returns the revocations in a state.
     fn revoked(&self, view: &View) -> Rc<Revoked> {
         let revision = view.get(REVOKED).map_or(0, |record| record.mod_revision);
-        let mut last = self.revoked.borrow_mut();
-        if last.0 != revision {
-            *last = (revision, Rc::new(Revoked::of(view)));
+        let mut cache = self.revoked.borrow_mut();
+        if cache.0 != revision {
+            *cache = (revision, Rc::new(Revoked::of(view)));
         }
-        last.1.clone()
+        cache.1.clone()
     }
 
-    /// The current role of a connection's remote end. A revoked worker counts as unauthenticated (`Stranger`), and so
-    /// does every worker until this node has the list of revocations.
+    /// The current role of a connection's remote end. A revoked worker counts as unauthenticated (`Stranger`). Until
+    /// this node has the list of revocations, all workers count as unauthenticated.
     pub fn role(&self, speaker: &Speaker) -> Role {
         let Speaker::Worker(worker) = speaker else {
             return speaker.into();
@@ -261,21 +265,21 @@ impl WorkerDesk {
             secret.ok_or_else(|| forbidden("this cluster has no secret, and no tokens"))?;
         let now = SystemTime::from(self.clock.wall());
         let node = &request.wish.node;
-        let own = match speaker {
-            Speaker::Worker(own) if own.node == *node => Some(&**own),
+        let cert = match speaker {
+            Speaker::Worker(cert) if cert.node == *node => Some(&**cert),
             _ => None,
         };
-        // A node that has joined may stay, even after its token has expired or the secret was replaced. A certificate
-        // without a Node is not enough, because no operator would see that it exists.
-        let joined = own.filter(|own| self.view().is_ok_and(|view| owns_node_name(&view, own)));
-        let (tokens, allowed) = if let Some(own) = joined {
-            (JoinTokens::new(&secret), Allowed::from(own))
+        // A node that has joined may renew its certificate, even after its token has expired or the secret was replaced.
+        // The node must have a Node object, because otherwise no operator could see that the node exists.
+        let joined_cert = cert.filter(|cert| self.view().is_ok_and(|view| owns_node_name(&view, cert)));
+        let (tokens, allowed) = if let Some(cert) = joined_cert {
+            (JoinTokens::new(&secret), Allowed::from(cert))
         } else {
-            let tokens = issuers(&secret, &request.token);
+            let tokens = issuer_for_token(&secret, &request.token);
             let allowed = check_token(tokens.read(&request.token), now)?;
             (tokens, allowed)
         };
-        let process = own.map(|own| own.process.as_str());
+        let process = cert.map(|cert| cert.process.as_str());
         // Earlier versions did not send a process id.
         let process = process.filter(|process| !process.is_empty());
         let token = &allowed.token;
@@ -293,9 +297,9 @@ impl WorkerDesk {
                 "the node {node:?} was revoked: give this one another --name"
             )));
         }
-        let wish = (&allowed, &request.wish);
+        let request_with_limits = (&allowed, &request.wish);
         let key = (&*request.public_key, process);
-        let chain = tokens.certify(wish, key, now, self.entropy.bytes());
+        let chain = tokens.certify(request_with_limits, key, now, self.entropy.bytes());
         let members = Authorities::new(&secret, Realm::Members);
         tracing::info!(node, token, "made a certificate for a worker");
         Ok(Answer::Certificate(IssuedCertificate {
@@ -310,12 +314,12 @@ impl WorkerDesk {
     }
 
     /// Returns the contact with which a node joins. A worker gets the labels that its certificate allows, and no vote.
-    /// Its pod addresses come from this member's range (`own`). Otherwise the worker could name any range, and the
-    /// other nodes would route all packets for that range to it.
+    /// A worker's `pod_cidr` is copied from this member's contact. Otherwise the worker could name any address range,
+    /// and the other nodes would route all packets for that range to the worker.
     pub fn trusted_contact(
         speaker: &Speaker,
         contact: Contact,
-        own: &Contact,
+        own_contact: &Contact,
     ) -> Result<Contact, Status> {
         match speaker {
             // A member may forward another node's request.
@@ -330,7 +334,7 @@ impl WorkerDesk {
                 may_vote: false,
                 token: Some(worker.token.clone()),
                 process: Some(worker.process.clone()),
-                pod_cidr: own.pod_cidr.clone(),
+                pod_cidr: own_contact.pod_cidr.clone(),
                 ..contact
             }),
             Speaker::Worker(worker) => Err(forbidden(format!(
@@ -341,7 +345,7 @@ impl WorkerDesk {
         }
     }
 
-    /// Makes the tokens of a pod for its node.
+    /// Creates a pod's service account tokens. A worker gets tokens only for its own pods.
     pub fn tokens(&mut self, speaker: &Speaker, name: &PodName) -> Result<Answer, Status> {
         let view = self.view()?;
         let not_found = || Status::new(404, "NotFound", "no such pod on this node");
@@ -349,8 +353,8 @@ impl WorkerDesk {
         let pod = record.and_then(|record| serde_json::from_slice::<Pod>(&record.value).ok());
         let pod = pod.filter(|pod| pod.metadata.uid.as_ref() == Some(&name.uid));
         let pod = pod.ok_or_else(not_found)?;
-        if let Speaker::Worker(own) = speaker
-            && !(pods::node_name(&pod) == Some(&own.node) && owns_node_name(&view, own))
+        if let Speaker::Worker(worker) = speaker
+            && !(pods::node_name(&pod) == Some(&worker.node) && owns_node_name(&view, worker))
         {
             return Err(not_found());
         }
@@ -438,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_the_old_secret_gets_nothing_of_the_new_one() {
+    fn a_token_is_handled_with_the_keys_of_the_secret_that_signed_it() {
         let [old, new] = ["0123456789abcdef", "fedcba9876543210"].map(|half| half.repeat(2));
         let allowed = Allowed {
             token: "spot".to_owned(),
@@ -449,12 +453,12 @@ mod tests {
         let both = ClusterSecret::parse(&format!("{new}\n{old}")).unwrap();
         for text in [old, new] {
             let token = JoinTokens::new(&ClusterSecret::parse(&text).unwrap()).sign(&allowed);
-            assert_eq!(issuers(&both, &token).sign(&allowed), token);
+            assert_eq!(issuer_for_token(&both, &token).sign(&allowed), token);
         }
     }
 
     #[actix::test]
-    async fn other_tasks_have_their_turn_between_many_calls() {
+    async fn the_call_queue_lets_other_tasks_run_between_calls() {
         let (queue, started) = (CallQueue::default(), Rc::new(std::cell::Cell::new(0)));
         for _ in 0..1_000 {
             let (queue, started) = (queue.clone(), started.clone());
@@ -482,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_chooses_no_invalid_label() {
+    fn an_invalid_label_value_is_rejected() {
         let zone = |value: &str| BTreeMap::from([("zone".to_owned(), value.to_owned())]);
         assert!(check_labels(&zone("a")).is_ok());
         assert!(check_labels(&zone("a b")).is_err());

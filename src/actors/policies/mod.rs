@@ -1,8 +1,8 @@
 //! [`PolicyKeeper`] enforces NetworkPolicies for the pods of this machine, from the node's own copy of the state.
 //!
-//! As long as the cluster has no policy, it reads no pods and writes no rules. While there is a policy, a new pod has
-//! no connections until its address is in the state and its rules were computed here. That takes some tens of
-//! milliseconds.
+//! As long as the cluster has no NetworkPolicy, the task reads no pods and writes no rules. Once there is a policy, all
+//! connections of a new pod are blocked until the pod's address is in the state and the task has computed the pod's
+//! rules. The delay is some tens of milliseconds.
 
 mod pod_policies;
 mod selector_budget;
@@ -22,7 +22,7 @@ use crate::env::data_plane::{DataPlane, PodPolicies};
 use crate::env::workers::{LONG_BYTES_MIN, Workers};
 use crate::resource::ObjectKey;
 
-/// The task. Invariant: `sent` holds the rules that the data plane last received.
+/// The task. Invariant: `sent_rules` holds the rules that the data plane last received.
 pub struct PolicyKeeper {
     node: String,
     replica: Replica,
@@ -34,7 +34,7 @@ pub struct PolicyKeeper {
     local_nodes: BTreeSet<String>,
     /// `None` while the cluster has no policy.
     peers: Option<PolicyPeers>,
-    sent: Option<PodPolicies>,
+    sent_rules: Option<PodPolicies>,
     /// Whether the data plane has received any rules yet.
     has_sent: bool,
 }
@@ -43,7 +43,8 @@ pub struct PolicyKeeper {
 struct PolicyPeers {
     pods: Objects<Pod>,
     namespaces: Objects<Namespace>,
-    /// The pods for which the rules were last computed. Most changes of a pod do not matter here.
+    /// The pods as they were when the rules were last computed. Most updates of a pod change none of these fields, and
+    /// then the rules need not be computed again.
     evaluated_pods: BTreeMap<ObjectKey, Arc<Pod>>,
 }
 
@@ -88,7 +89,7 @@ impl PolicyKeeper {
             policies: Objects::new("networkpolicies.networking.k8s.io"),
             nodes: Objects::new("nodes"),
             peers: None,
-            sent: None,
+            sent_rules: None,
             has_sent: false,
         }
     }
@@ -125,7 +126,7 @@ impl PolicyKeeper {
                 .map(|(key, object)| (key.clone(), object.clone()))
                 .collect()
         }
-        let wanted = match &self.peers {
+        let new_rules = match &self.peers {
             None => None,
             Some(peers) => {
                 let cluster = Cluster {
@@ -149,9 +150,9 @@ impl PolicyKeeper {
                 }
             }
         };
-        if self.sent != wanted || !self.has_sent {
-            self.data_plane.set_policies(wanted.clone()).await;
-            (self.sent, self.has_sent) = (wanted, true);
+        if self.sent_rules != new_rules || !self.has_sent {
+            self.data_plane.set_policies(new_rules.clone()).await;
+            (self.sent_rules, self.has_sent) = (new_rules, true);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Computes from all NetworkPolicies which connections each pod of one machine may have. Pure.
+//! Computes the allowed connections of each pod on one machine from all NetworkPolicies. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -114,9 +114,9 @@ pub(super) struct Cluster {
     pub(super) nodes: BTreeSet<String>,
 }
 
-/// The maximum number of addresses that all selectors together may match. That many take about 100 MB. An address
-/// counts once for each set that contains it. Selectors beyond this limit match no pod, because it is better to cut off
-/// a pod than to use up the node's memory.
+/// The maximum number of addresses that all selectors together may match. This many addresses take about 100 MB. An
+/// address counts once for each set that contains it. Selectors beyond this limit match no pod, because blocking a
+/// pod's connections is better than using up the node's memory.
 const ADDRESSES_MAX: usize = 4_000_000;
 
 /// Sets of addresses. Equal sets are stored once, because a thousand policies may have the same selector.
@@ -144,9 +144,9 @@ impl AddressSets {
     }
 }
 
-/// A rule, with the pods that its selectors find.
+/// An ingress or egress rule of a NetworkPolicy, with the pods that the rule's selectors match.
 struct Rule {
-    /// The pods among its peers. Each is kept once, because thousands of selectors may find the same ones.
+    /// The pods that the rule's selectors match. Each pod is stored once, even if thousands of selectors match it.
     pods: BTreeMap<IpAddr, Arc<Pod>>,
     /// The allowed peers.
     addresses: BTreeSet<Peers>,
@@ -174,12 +174,12 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
         .collect();
     let mut sets = AddressSets::default();
     let (mut budget, mut over_budget) = (SelectorBudget::default(), BTreeSet::new());
-    // The kernel's rules so far, by address and by whether they are for egress.
+    // The number of kernel rules so far. The key is (pod address, is_egress).
     let mut counts = BTreeMap::<(IpAddr, bool), usize>::new();
     for (key, policy) in &cluster.policies {
         let Some(spec) = &policy.spec else { continue };
         let selector = spec.pod_selector.as_ref().map(Labels::of);
-        // Validation rejects invalid selectors. If one is stored anyway, it selects all pods, which fails closed.
+        // Validation rejects invalid selectors. If one is stored anyway, it selects all pods, so all are isolated.
         let selector = selector.and_then(Result::ok);
         let selected = local_pods.iter().filter(|(pod, details, _)| {
             let labels = details.metadata.labels.as_ref();
@@ -229,8 +229,8 @@ pub(super) fn pod_policies(cluster: &Cluster) -> PodPolicies {
     result
 }
 
-/// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch, which
-/// holds about 35,000. If that overflowed, the policies of all namespaces would stop being updated.
+/// The maximum number of kernel rules for one namespace's pods on a machine. All rules are written in one batch of at
+/// most about 35,000 rules. If the batch overflowed, the policies of all namespaces would stop being updated.
 const RULES_MAX: usize = 5_000;
 
 /// The number of kernel rules that one allowed connection needs.
@@ -242,7 +242,7 @@ fn rule_count(allowed: &Allowed) -> usize {
     parts * allowed.ports.len().max(1)
 }
 
-/// Isolates a pod in one direction. Returns what is allowed there.
+/// Makes a pod deny connections in one direction by default. Returns the pod's set of exceptions for that direction.
 fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut BTreeSet<Allowed> {
     let policy = result.entry(address).or_default();
     if is_egress {
@@ -252,8 +252,8 @@ fn isolate(result: &mut PodPolicies, address: IpAddr, is_egress: bool) -> &mut B
     }
 }
 
-/// Adds to a pod's allowed connections, and counts their `rules`. Stops beyond [`RULES_MAX`]: the pod will be cut off
-/// anyway, and all peers at all ports of one policy could take gigabytes.
+/// Adds to a pod's allowed connections, and counts their kernel rules in `rules`. Stops above [`RULES_MAX`], because the
+/// pod will be blocked anyway, and all combinations of one policy's peers and ports could take gigabytes.
 fn allow(
     allowed_set: &mut BTreeSet<Allowed>,
     rules: &mut usize,
@@ -270,7 +270,7 @@ fn allow(
     }
 }
 
-/// Blocks all connections in one direction for the pods whose namespace has used up its rules.
+/// Enforces [`RULES_MAX`]. If a pod's rules for one direction do not fit, all its connections in that direction are blocked.
 fn cut_off_over_limit<'a>(result: &mut PodPolicies, pods: impl Iterator<Item = (&'a str, IpAddr)>) {
     let mut used = BTreeMap::<&str, usize>::new();
     // Pods with the same permissions share their rules.
@@ -375,24 +375,24 @@ impl Cluster {
 }
 
 impl Rule {
-    /// The allowed peers with their ports. A port's name is looked up in `target`, and left out if there is none.
+    /// The allowed peers with their ports. A named port is looked up in `target`, and is skipped if it is not found there.
     fn allowed(&self, target: Option<&Pod>) -> impl Iterator<Item = Allowed> {
         let numbers: BTreeSet<_> = self
             .ports
             .iter()
             .filter_map(|port| ports(port, target))
             .collect();
-        let is_open = self.ports.is_empty() || !numbers.is_empty();
-        let open = self.addresses.iter().filter(move |_| is_open);
-        open.map(move |peers| Allowed {
+        let has_ports = self.ports.is_empty() || !numbers.is_empty();
+        let peers_list = self.addresses.iter().filter(move |_| has_ports);
+        peers_list.map(move |peers| Allowed {
             peers: peers.clone(),
             ports: numbers.clone(),
         })
     }
 
-    /// The named ports to which a pod may connect. A name is looked up in each peer, so it may have another number in each.
+    /// The named ports to which a pod may connect. Each peer pod may map the same port name to a different number.
     fn named_ports(&self, sets: &mut AddressSets) -> Vec<Allowed> {
-        let mut by_name: BTreeMap<Ports, BTreeSet<IpAddr>> = BTreeMap::new();
+        let mut addresses_by_port: BTreeMap<Ports, BTreeSet<IpAddr>> = BTreeMap::new();
         let names = self
             .ports
             .iter()
@@ -400,11 +400,11 @@ impl Rule {
         for port in names {
             for (address, pod) in &self.pods {
                 if let Some(ports) = ports(port, Some(pod)) {
-                    by_name.entry(ports).or_default().insert(*address);
+                    addresses_by_port.entry(ports).or_default().insert(*address);
                 }
             }
         }
-        let all = by_name.into_iter().map(|(ports, pods)| Allowed {
+        let all = addresses_by_port.into_iter().map(|(ports, pods)| Allowed {
             peers: Peers::Pods(sets.intern(pods)),
             ports: [ports].into(),
         });
@@ -412,8 +412,8 @@ impl Rule {
     }
 }
 
-/// The numbers of a policy's port. A port's name is looked up in `pod`; `None` if there is no `pod`, or if it has no
-/// port of that name.
+/// Converts a policy's port to a range of port numbers. A named port is looked up in `pod`. Returns `None` if there is
+/// no `pod`, or if the pod has no port with that name.
 fn ports(port: &NetworkPolicyPort, pod: Option<&Pod>) -> Option<Ports> {
     let name = port.protocol.as_deref().unwrap_or("TCP");
     let protocol = match name {
@@ -500,8 +500,8 @@ mod tests {
         let allowed = |count: usize| {
             let from = vec![json!({"podSelector": {}}); count];
             let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}, {"from": from}]});
-            let judged = policies_of(spec);
-            [2, 3, 4].map(|last| judged[&address(last)].ingress.as_ref().map(BTreeSet::len))
+            let result = policies_of(spec);
+            [2, 3, 4].map(|last| result[&address(last)].ingress.as_ref().map(BTreeSet::len))
         };
         assert_eq!(allowed(SELECTORS_MAX), [Some(2), Some(2), None]);
         assert_eq!(allowed(SELECTORS_MAX + 1), [Some(0), Some(0), None]);

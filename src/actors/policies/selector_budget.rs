@@ -1,15 +1,15 @@
-//! [`SelectorBudget`] limits the work that one namespace's NetworkPolicies cause on a machine. Pure.
+//! [`SelectorBudget`] limits the work that one namespace's NetworkPolicies cause on a machine. This module does no I/O.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::networking::v1::{NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-/// The maximum number of selectors that are evaluated for one namespace's pods on a machine. Each is compared with all
-/// pods of the cluster, and meanwhile the new pods of all namespaces wait for their rules.
+/// The maximum number of selectors that are evaluated for one namespace's pods on a machine. Each selector is compared
+/// with all pods of the cluster. During that time, the new pods of all namespaces wait for their rules.
 pub(super) const SELECTORS_MAX: usize = 1_000;
 
-/// The selectors that were evaluated so far, by namespace.
+/// The number of selectors that were evaluated so far, by namespace.
 #[derive(Default)]
 pub(super) struct SelectorBudget<'a>(BTreeMap<&'a str, usize>);
 

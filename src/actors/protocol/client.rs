@@ -3,9 +3,9 @@
 //!
 //! The error says whether a call was certainly not sent (safe to retry on another node) or may have been executed.
 //!
-//! A connection is closed when the secret that opened it is removed (`env/tls/recheck.rs`), and its open calls would be
-//! lost. So during a rotation of the secret, new calls use a new connection every second. The old connection stays open
-//! until its calls are answered.
+//! A connection is closed when the secret that authenticated it is removed (`env/tls/recheck.rs`). The unanswered calls
+//! on that connection would be lost. So while the secret is being rotated, the client opens a new connection every
+//! second and sends new calls there. The old connection stays open until its calls are answered.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,8 +25,8 @@ use crate::resource::Status;
 
 /// The maximum number of calls waiting for one node. Further calls fail at once, because the node is overloaded.
 const CALLS_WAITING_MAX: usize = 4_096;
-/// The minimum number of calls before abandoned ones are removed.
-const SWEEP_MIN: usize = 64;
+/// Calls whose callers have given up are removed only once at least this many calls are in flight.
+const CLEANUP_CALLS_MIN: usize = 64;
 /// While the secret is replaced, no call is sent on a connection that is older than this.
 pub const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -74,7 +74,7 @@ impl From<SendError> for RpcError {
 type ReplySender = oneshot::Sender<Result<Answer, RpcError>>;
 
 /// A call that is sent once the connection is open.
-struct Queued {
+struct QueuedCall {
     call: Call,
     reply: ReplySender,
     deadline: Instant,
@@ -86,16 +86,17 @@ struct Channel {
     /// The identity of the remote node, once the connection is open.
     speaker: Speaker,
     /// Calls made while connecting.
-    queued: Vec<Queued>,
+    queued: Vec<QueuedCall>,
     /// Calls that were sent and have no answer yet, by id.
     in_flight: BTreeMap<u64, ReplySender>,
-    /// `sweep` runs when `in_flight` has this many calls.
-    sweep_at: usize,
-    /// Distinguishes messages of this connection from late ones of an earlier connection to the same address.
+    /// `remove_abandoned_calls` runs when `in_flight` has this many calls.
+    cleanup_threshold: usize,
+    /// The number of this connection attempt. It is used to ignore late messages from an earlier connection to the same
+    /// address.
     attempt: u64,
     /// The secrets that this node had when it began to connect.
     secrets: Secrets,
-    /// When `secrets` was last compared with this node's.
+    /// When `secrets` was last compared with this node's current secrets.
     compared_at: Instant,
 }
 
@@ -119,7 +120,7 @@ impl Channel {
             speaker: Speaker::Stranger,
             queued: Vec::new(),
             in_flight: BTreeMap::new(),
-            sweep_at: SWEEP_MIN,
+            cleanup_threshold: CLEANUP_CALLS_MIN,
             attempt,
         }
     }
@@ -134,21 +135,25 @@ impl Channel {
     }
 
     /// Whether a caller still waits for an answer.
-    fn is_awaited(&self) -> bool {
+    fn has_waiting_caller(&self) -> bool {
         self.in_flight.values().any(|reply| !reply.is_closed())
     }
 
-    /// Removes the calls whose callers have given up, each time that the number of calls has doubled.
-    fn sweep(&mut self) {
-        if self.in_flight.len() >= self.sweep_at {
+    /// Removes the calls whose callers have given up. Does the work only if the number of calls has doubled since the
+    /// last time.
+    fn remove_abandoned_calls(&mut self) {
+        if self.in_flight.len() >= self.cleanup_threshold {
             self.in_flight.retain(|_, reply| !reply.is_closed());
-            self.sweep_at = SWEEP_MIN.max(2 * self.in_flight.len());
+            self.cleanup_threshold = CLEANUP_CALLS_MIN.max(2 * self.in_flight.len());
         }
     }
 }
 
-/// The client actor. Invariants: each entry of `channels` has a connection or is connecting. `attempts` only grows, and
-/// is shared by all channels, so a late message of a removed channel is never mistaken for one of a later channel.
+/// The client actor. Invariants:
+///
+/// - Each entry of `channels` has a connection or is connecting.
+/// - `attempts` only grows, and all channels take their numbers from it. So a late message for a removed channel is
+///   never mistaken for a message for a later channel.
 pub struct RpcClient {
     network: Rc<dyn Network>,
     channels: BTreeMap<String, Channel>,
@@ -207,7 +212,7 @@ impl RpcClient {
     }
 
     /// Sends a call, or queues it until the connection is open.
-    fn send_or_queue(channel: &mut Channel, id: u64, queued: Queued) {
+    fn send_or_queue(channel: &mut Channel, id: u64, queued: QueuedCall) {
         let Some(outbox) = &channel.outbox else {
             channel.queued.push(queued);
             return;
@@ -217,7 +222,7 @@ impl RpcClient {
             return;
         }
         if !queued.call.may_be_sent_to(&channel.speaker) {
-            let cause = "the node there has no cluster secret, and must not be asked this";
+            let cause = "this call is for members only, but that node has no cluster secret";
             let refused = Err(RpcError::NotSent(cause.to_owned()));
             drop(queued.reply.send(refused));
             return;
@@ -272,7 +277,7 @@ impl RpcClient {
     }
 
     /// Retires the open channel to an address if it is outdated, and closes retired channels that no caller waits for.
-    fn retire(&mut self, address: &str) {
+    fn retire_if_outdated(&mut self, address: &str) {
         let open = self
             .channels
             .get_mut(address)
@@ -282,7 +287,7 @@ impl RpcClient {
             self.retired
                 .extend(channel.map(|channel| (channel.attempt, channel)));
         }
-        self.retired.retain(|_, channel| channel.is_awaited());
+        self.retired.retain(|_, channel| channel.has_waiting_caller());
     }
 }
 
@@ -303,7 +308,7 @@ impl Handler<RpcRequest> for RpcClient {
         ctx: &mut Self::Context,
     ) -> Self::Result {
         let (reply, answer) = oneshot::channel();
-        self.retire(&address);
+        self.retire_if_outdated(&address);
         let is_new = !self.channels.contains_key(&address);
         if is_new {
             self.attempts += 1;
@@ -312,7 +317,7 @@ impl Handler<RpcRequest> for RpcClient {
         let attempt = self.attempts;
         let channel = self.channels.entry(address.clone());
         let channel = channel.or_insert_with(|| Channel::new(attempt, secrets(&*self.network)));
-        channel.sweep();
+        channel.remove_abandoned_calls();
         if channel.in_flight.len() + channel.queued.len() >= CALLS_WAITING_MAX {
             let reason = format!("{CALLS_WAITING_MAX} calls wait for {address} already");
             return Box::pin(async { Err(RpcError::NotSent(reason)) });
@@ -321,7 +326,7 @@ impl Handler<RpcRequest> for RpcClient {
         Self::send_or_queue(
             channel,
             self.next_id,
-            Queued {
+            QueuedCall {
                 call,
                 reply,
                 deadline,
@@ -386,13 +391,13 @@ impl Handler<Answered> for RpcClient {
             let answer = answer.map_err(RpcError::Refused);
             let trusted = answer.and_then(|answer| {
                 let trusted = answer.trusted_part(&channel.speaker);
-                trusted.ok_or_else(|| RpcError::Lost(format!("{address} tells lies")))
+                trusted.ok_or_else(|| RpcError::Lost(format!("{address} sent an untrusted answer")))
             });
             // The caller's deadline may have passed.
             let _ = reply.send(trusted);
         } else if channel.speaker != Speaker::Member {
-            // Otherwise a worker could keep this thread busy with decoding.
-            let reason = "it answers what nobody has asked".to_owned();
+            // Disconnect. Otherwise a worker could send unrequested answers, and keep this thread busy decoding them.
+            let reason = "the node sent an answer that matches no call".to_owned();
             ctx.notify(Disconnected {
                 address,
                 attempt,

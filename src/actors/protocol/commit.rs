@@ -6,8 +6,8 @@ use crate::raft::{Rejected, Term};
 use crate::resource::Status;
 use crate::store::{ProposalId, Revision, Transaction};
 
-/// The maximum number of Events in the state; further ones are rejected. `control::EventTtl` keeps 10,000 and removes
-/// thousands per second, so only a client that writes faster than that has to wait.
+/// The maximum number of Events in the state. New Events beyond this number are rejected. `control::EventTtl` keeps
+/// 10,000 Events and removes thousands per second, so only a client that writes Events even faster has to wait.
 pub(crate) const EVENTS_MAX: usize = 20_000;
 /// Seconds after which a client may try a refused Event again.
 const EVENTS_RETRY_AFTER_SECONDS: u32 = 5;
@@ -15,33 +15,33 @@ const EVENTS_RETRY_AFTER_SECONDS: u32 = 5;
 /// Transactions that a node has planned, for the leader to commit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Commit {
-    /// The leader proposes them in this term or not at all.
+    /// The leader proposes the transactions only if this is its current term.
     pub term: Term,
     /// The planning node's wall clock, milliseconds since the Unix epoch.
     pub time_ms: i64,
     /// Set if the transactions were also sent to an earlier leader, which may have committed them. The value is the
     /// revision of the state on which they were planned.
     pub asked_before: Option<Revision>,
-    /// The transactions, each independent of the others.
+    /// The transactions. Each transaction succeeds or fails independently of the others.
     pub transactions: Vec<(ProposalId, Transaction)>,
 }
 
 /// Why a proposal has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposeError {
-    /// It was not accepted, and certainly not executed.
+    /// The proposal was not accepted, so it was certainly not executed.
     #[error(transparent)]
     Rejected(#[from] Rejected),
-    /// Another leader's entry took its place in the log, so it was certainly not executed.
+    /// Another leader's entry replaced the proposal in the log, so the proposal was certainly not executed.
     #[error("another leader replaced the proposal")]
     Replaced,
-    /// It may or may not have been executed.
+    /// The proposal may or may not have been executed.
     #[error("the proposal's outcome is unknown")]
     Unknown,
-    /// An earlier leader may have executed it, but the outcome is not remembered any more.
+    /// An earlier leader may have executed the proposal, but the store no longer remembers the outcome.
     #[error("the proposal's outcome is not remembered any more")]
     Forgotten,
-    /// It exceeds a quota or a memory limit, so it was not executed.
+    /// The proposal exceeds a quota or a memory limit, so it was not executed.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// This node holds no replica.
@@ -86,8 +86,8 @@ pub enum Refused {
 }
 
 impl Refused {
-    /// The error that a client receives. kube-apiserver returns 500 when etcd has no space. 507 is more precise, and
-    /// without `Retry-After` no client retries the write automatically.
+    /// The error that a client receives. kube-apiserver returns 500 when etcd has no space, but 507 is more precise.
+    /// The 507 response has no `Retry-After` header, so clients do not retry the write automatically.
     pub(crate) fn status(&self) -> Status {
         match self {
             Self::NoSpace { .. } | Self::NoMemory { .. } => {

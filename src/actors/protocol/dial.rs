@@ -12,9 +12,10 @@ use crate::env::frames::{self, Budget, ConnectionError, Inbox, Outbox, read_hell
 use crate::env::network::{BoxStream, Network, Speaker};
 use crate::raft::PeerId;
 
-/// Time limit to connect to a node. On one continent it takes 50 ms.
+/// The timeout for connecting to a node. Within one continent, connecting takes about 50 ms.
 const DIAL_TIMEOUT_MS: u64 = 1_000;
-/// The maximum number of values in a worker's message. A node with 1,000 pods of three containers needs 25,000.
+/// The maximum number of values to decode from one message of a worker. A worker with 1,000 pods, each with three
+/// containers, sends about 25,000 values.
 const WORKER_VALUES_MAX: usize = 1 << 16;
 
 /// The first message on a connection.
@@ -22,7 +23,7 @@ const WORKER_VALUES_MAX: usize = 1 << 16;
 struct Hello {
     /// The protocol version. It changes when the meaning of a frame changes, but not when fields or frames are added.
     protocol: u32,
-    /// The dialling Raft peer, so that a peer that has no configuration yet can answer it.
+    /// The id and contact of the dialling Raft peer. A receiver that has no Raft configuration yet needs them to reply.
     from: Option<PeerIntroduction>,
 }
 
@@ -35,7 +36,7 @@ pub struct PeerIntroduction {
     pub contact: Bytes,
 }
 
-const PROTOCOL: u32 = 1;
+const PROTOCOL_VERSION: u32 = 1;
 
 /// Why a node could not be reached.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,7 +47,7 @@ pub enum DialError {
     /// Connecting took too long.
     #[error("no connection within {DIAL_TIMEOUT_MS} ms")]
     TimedOut,
-    /// The handshake succeeded, but with another node of the cluster.
+    /// The handshake succeeded, but the remote node is not the expected node.
     #[error("another node answers there")]
     OtherNode,
 }
@@ -66,9 +67,11 @@ pub(crate) async fn dial(
     }
 }
 
-/// Like [`dial`], but only succeeds if the remote node has this name and token (a member has no token). So a worker
-/// that has taken over the address does not receive another node's data, and a worker that registers a member's address
-/// cannot have its pods sent to that member.
+/// Like [`dial`], but succeeds only if the remote node is the expected one: a worker with this name and token, or a
+/// member if `token` is `None`.
+///
+/// The check stops two attacks. A worker that has taken over another node's address does not receive that node's data.
+/// A worker that registers with a member's address cannot make the leader send the worker's pods to that member.
 pub(crate) async fn dial_node(
     network: &dyn Network,
     address: &str,
@@ -104,7 +107,7 @@ pub(crate) async fn dial_any(
         write_hello(
             &mut stream,
             &Hello {
-                protocol: PROTOCOL,
+                protocol: PROTOCOL_VERSION,
                 from,
             },
         )
@@ -119,8 +122,8 @@ pub(crate) async fn dial_any(
     Ok(connected.map_err(|_| DialError::TimedOut)??)
 }
 
-/// A connection from another node, and the Raft peer that dialled, if one did.
-pub struct Greeted {
+/// An incoming connection from another node, after the hello was read.
+pub struct AcceptedConnection {
     /// Sends to the dialling node.
     pub outbox: Outbox<FromListener>,
     /// Receives from the dialling node.
@@ -130,21 +133,21 @@ pub struct Greeted {
 }
 
 /// The listening side: reads the dialler's hello, and checks that it uses this protocol.
-pub async fn greet(stream: BoxStream) -> Result<Greeted, ConnectionError> {
-    greet_within(stream, &Budget::default()).await
+pub async fn greet(stream: BoxStream) -> Result<AcceptedConnection, ConnectionError> {
+    greet_with_budget(stream, &Budget::default()).await
 }
 
-/// Like [`greet`], for one of several connections that share a budget.
-pub async fn greet_within(
+/// Like [`greet`], but the connection shares a memory budget with other connections.
+pub async fn greet_with_budget(
     mut stream: BoxStream,
     budget: &Budget,
-) -> Result<Greeted, ConnectionError> {
+) -> Result<AcceptedConnection, ConnectionError> {
     let hello: Hello = read_hello(&mut stream).await?;
-    if hello.protocol != PROTOCOL {
+    if hello.protocol != PROTOCOL_VERSION {
         return Err(ConnectionError::Foreign);
     }
     let (outbox, inbox) = frames::open_within(stream, budget);
-    Ok(Greeted {
+    Ok(AcceptedConnection {
         outbox,
         inbox,
         from: hello.from,

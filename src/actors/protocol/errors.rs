@@ -1,4 +1,4 @@
-//! The errors that consensus adds to those of `crate::resource`, as Kubernetes' `Status`.
+//! Errors that come from consensus, as Kubernetes `Status` objects. The other API errors are in `crate::resource`.
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ pub(crate) fn not_leader() -> Status {
     Status::new(503, NOT_LEADER, "this node does not lead the cluster")
 }
 
-/// Whether an error is [`not_leader`]: nothing was done, and another node may do it.
+/// Whether an error is [`not_leader`]. If so, the request was not executed, and may be sent to another node.
 pub(crate) fn is_not_leader(status: &Status) -> bool {
     status.reason == NOT_LEADER
 }
 
-/// The process that asks must stop, because a later one has its node's name.
+/// The calling process must stop, because a later process has registered with the same node name.
 pub(crate) fn superseded(reason: String) -> Status {
     Status::new(410, SUPERSEDED, reason)
 }
@@ -35,7 +35,8 @@ pub(crate) fn no_leader() -> Status {
     Status::unavailable("the cluster has no leader at the moment; try again")
 }
 
-/// A unique pod cannot be deleted yet, because its node may still run it for `remaining`. Internal to the leader.
+/// A unique pod (one that must never run on two machines at once) cannot be deleted yet, because its node may still run
+/// the pod for the time `remaining`. Only the leader uses this error.
 pub(crate) fn too_early(node: &str, remaining: Duration) -> Status {
     let seconds = u32::try_from(remaining.as_secs()).unwrap_or(u32::MAX);
     let message = format!("{node} may still run this pod, of which there must be only one");
@@ -54,8 +55,8 @@ pub(crate) fn outcome_unknown() -> Status {
     )
 }
 
-/// Whether an error is [`outcome_unknown`]: a later leader may know the outcome. If a node of another version uses
-/// another text, the client receives the error.
+/// Whether an error is [`outcome_unknown`]. If so, the caller may ask a later leader for the outcome. The check compares
+/// the message text. If a node of another version uses another text, the check fails and the client gets the error.
 pub(crate) fn is_outcome_unknown(status: &Status) -> bool {
     *status == outcome_unknown()
 }

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of bytes of a blob in one answer.
 pub const PIECE_BYTES: u64 = 256 << 10;
 
-/// A request to a node with the cluster's secret. Except for `Read`, the node must have a replica.
+/// A request to a node that has the cluster's secret. For all requests except `Read`, that node must also have a replica
+/// of the cluster's state.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ImageCall {
-    /// Points a name at an image.
+    /// Stores which image a name such as `app:1` refers to.
     Name(PushedImage),
     /// Returns the manifest that a name such as `app:1` points at.
     Resolve(String),
@@ -23,11 +24,12 @@ pub enum ImageCall {
 /// The answer to an [`ImageCall`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ImageAnswer {
-    /// To `Name` and `Resolve`: the digest of the manifest.
+    /// The answer to `Name` and `Resolve`: the digest of the manifest.
     Named(Digest),
-    /// To `Locate`: peer addresses, the most likely first. Empty if the blob is not part of any image.
+    /// The answer to `Locate`: the addresses of nodes that may have the blob, the most likely node first. Empty if the
+    /// blob is not part of any image.
     Holders(Vec<String>),
-    /// To `Read`: the size of the whole blob, and the piece.
+    /// The answer to `Read`: the size of the whole blob, and the requested chunk.
     Piece(u64, Bytes),
 }
 
@@ -36,7 +38,7 @@ pub enum ImageAnswer {
 pub struct PushedImage {
     /// Repository and tag: `app:1`.
     pub image: String,
-    /// Its manifest or index.
+    /// The digest of the image's manifest or index.
     pub digest: Digest,
     /// The digests of all its blobs, one per line.
     pub blobs: String,

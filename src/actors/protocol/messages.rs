@@ -15,14 +15,14 @@ use crate::resource::outside::Question;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Event, Revision, View};
 
-/// Plan and commit these writes, in order, each independent of the others. Any node accepts them; the leader commits
-/// them. The replies are in the order of the requests. Limit: [`SUBMIT_REQUESTS_MAX`].
+/// Plan and commit these writes, in order. Each write succeeds or fails independently. Any node accepts this message,
+/// and the leader commits the writes. The replies are in the order of the requests. Limit: [`SUBMIT_REQUESTS_MAX`].
 #[derive(Message, Debug)]
 #[rtype(result = "Vec<Result<Reply, Status>>")]
 pub struct Submit(pub Vec<Request>);
 
 /// Returns the webhook calls that are needed before this write can be planned, and a view in which to look up the
-/// webhooks' servers. An error is the final result of the write.
+/// webhooks' servers. If this message returns an error, the write has failed with that error.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<(Vec<Question>, View), Status>")]
 pub struct Consult(pub Arc<Request>, pub Consistency);
@@ -40,7 +40,7 @@ pub struct Read(pub Consistency);
 pub enum Consistency {
     /// Contains every write that was acknowledged before the request (ReadIndex).
     Linearizable,
-    /// The newest state of this node, once it has reached this revision (0: at once).
+    /// This node's newest state. The read waits until the state has reached this revision; with 0 it does not wait.
     AtLeast(Revision),
 }
 
@@ -50,7 +50,7 @@ pub enum Consistency {
 pub struct Watch {
     /// For example `pods/` or `pods/default/`.
     pub prefix: String,
-    /// Send the changes later than this; 410 `Expired` if the history no longer reaches back that far.
+    /// Send the changes after this revision. Fails with 410 `Expired` if the history no longer reaches back that far.
     pub after: Revision,
 }
 
@@ -62,15 +62,15 @@ pub struct Subscription {
     pub backlog: Vec<Event>,
     /// The revision up to which `backlog` is complete.
     pub revision: Revision,
-    /// Every later change, one batch per commit batch.
+    /// All later changes. Changes that were committed together arrive in one batch.
     pub events: mpsc::Receiver<Arc<Vec<Event>>>,
 }
 
-/// The maximum number of batches queued for a slow watcher before it is dropped.
+/// The maximum number of batches queued for a slow watcher. Beyond this number, the watcher is dropped.
 pub const WATCH_BATCHES_MAX: usize = 1_024;
 
-/// A watcher is dropped when it is this many bytes of changes behind, whether the changes concern it or not. Watchers
-/// share the values of the changes, so this also limits the memory that all of them keep in use together.
+/// A watcher is dropped when it lags behind by this many bytes of changes. Changes outside the watcher's prefix count
+/// too. All watchers share the changed values in memory, so this also limits the memory of all watchers together.
 pub const WATCH_BACKLOG_BYTES_MAX: u64 = 64 << 20;
 
 /// Stream a container's log from the node that runs it.
@@ -142,7 +142,7 @@ pub struct ClusterStatus {
     /// The newest recovery from a lost majority, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryRecord>,
-    /// The restore that this epoch began with, if it did.
+    /// The record of the restore from a backup, if this epoch began with a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<Box<RestoreRecord>>,
     /// The state of the backup in the object store, if there is one.
@@ -168,7 +168,7 @@ pub struct StateQuotaStatus {
 }
 
 impl StateQuotaStatus {
-    /// Whether writes are being rejected or soon will be. This also starts the alarm.
+    /// Whether writes are being rejected or soon will be. The leader starts to warn about a full state at the same point.
     pub fn is_full(&self) -> bool {
         self.used_bytes * 100 >= self.quota_bytes * STATE_FULL_PERCENT
     }
@@ -177,7 +177,7 @@ impl StateQuotaStatus {
 /// Percentage of the quota from which the state counts as full.
 pub const STATE_FULL_PERCENT: u64 = 95;
 
-/// The backup of the cluster's state in the object store, since this leader began to lead.
+/// The status of the backup in the object store. It covers only the time since the current leader was elected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SnapshotStatus {
@@ -211,7 +211,7 @@ pub struct Recover {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recovery {
-    /// The record of what will be done, or was done.
+    /// Describes what the recovery will do, or what it did.
     pub record: RecoveryRecord,
     /// The value of [`Recover::confirm`] that confirms this plan.
     pub confirm: String,
@@ -219,7 +219,7 @@ pub struct Recovery {
     pub revision: Option<u64>,
 }
 
-/// The record of a recovery. The cluster keeps it.
+/// A description of a recovery from a lost majority. It is stored in the cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoveryRecord {
@@ -247,20 +247,20 @@ pub struct RecoveryRecord {
     pub members: Vec<RecoveryMember>,
 }
 
-/// The record of a restore from the archive, after all members were lost.
+/// A description of a restore: all members were lost, and the cluster started again from a snapshot in the object store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreRecord {
     /// The epoch that begins.
     #[serde(alias = "generation")] // its name in earlier versions
     pub epoch: u64,
-    /// When the epoch was claimed, RFC 3339.
+    /// When the founder claimed the epoch in the object store, RFC 3339.
     pub time: String,
     /// The node that began the epoch.
     pub founder: String,
     /// URL of the snapshot; "" if there was none.
     pub source: String,
-    /// When it was taken, RFC 3339, by its leader's clock.
+    /// When the snapshot was taken, RFC 3339, by the clock of the leader that took it.
     pub snapshot_time: String,
     /// How old the snapshot was.
     pub age_seconds: u64,
@@ -289,7 +289,7 @@ pub struct RecoveryMember {
     pub incarnation: String,
     /// `voter` or `standby`.
     pub role: String,
-    /// Why it counts as dead; "" for a survivor.
+    /// Why the member counts as dead; "" for a survivor.
     pub dead: String,
     /// Last term of a survivor's log.
     pub last_term: u64,
@@ -303,7 +303,7 @@ pub struct RecoveryMember {
 pub struct Evict {
     /// Node name.
     pub node: String,
-    /// In this many milliseconds; at most [`EVICT_MS_MAX`].
+    /// The time until the machine is taken away, in milliseconds; at most [`EVICT_MS_MAX`].
     pub in_ms: u64,
 }
 
@@ -338,11 +338,11 @@ pub struct MemberStatus {
     pub api: String,
     /// `leader`, `voter`, `learner`.
     pub role: String,
-    /// The highest log index that is known to be replicated to it.
+    /// The highest log index that is known to be replicated to this member.
     pub matched: u64,
-    /// Entries it lags behind the leader's last index.
+    /// The number of entries by which this member lags behind the leader's last index.
     pub lag: u64,
-    /// Milliseconds since the leader heard from it; 0 for the leader.
+    /// Milliseconds since this member last responded to the leader; 0 for the leader.
     pub silent_ms: u64,
 }
 
@@ -357,12 +357,12 @@ pub struct BecameLeader {
     pub view: View,
 }
 
-/// Sent to the same actors: this node no longer leads, so they forget everything.
+/// Sent to the actors that work only on the leader: this node no longer leads, so the actors drop their state.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct LostLeadership;
 
-/// Sent to the same actors while this node leads: these changes were committed and applied.
+/// Sent to the actors that work only on the leader, while this node leads: these changes were committed and applied.
 #[derive(Message, Clone, Debug)]
 #[rtype(result = "()")]
 pub struct Applied {

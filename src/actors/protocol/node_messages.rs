@@ -1,6 +1,7 @@
-//! Messages between the node's session with the leader and the node's agent. Some of them also travel between nodes.
+//! Messages between two actors of one node: the session with the leader, and the agent that runs the pods. Some of the
+//! messages are also sent between nodes.
 //!
-//! Kubernetes objects travel as JSON bytes inside these types, because compact codecs cannot carry them.
+//! These types hold Kubernetes objects as JSON bytes, because the compact binary encodings cannot represent such objects.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::agent::{PodUsage, Resource, Usage};
 use crate::resource::Status;
 use crate::resource::cache::reads::Read;
 
-/// The pods that a leader wants on this node: all of them, or the changes.
+/// The pods that the leader has assigned to this node: either the full set, or the changes since the last message.
 #[derive(Message, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[rtype(result = "Result<(), AssignRefused>")]
 pub struct AssignPods {
@@ -32,8 +33,8 @@ pub struct AssignPods {
     pub remove: Vec<String>,
 }
 
-/// A ConfigMap, a Secret or a claim's volume that pods of a node read. It is sent once, however many pods read it, and
-/// again when it changes.
+/// An object that pods on a node read: a ConfigMap, a Secret, or the volume of a PersistentVolumeClaim. The object is
+/// sent once, even if many pods read it. It is sent again when it changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireMap {
     /// Its kind and key.
@@ -42,11 +43,12 @@ pub struct WireMap {
     pub object: Option<Bytes>,
 }
 
-/// Bytes that a map takes in a frame besides its name and its object.
+/// The bytes that a [`WireMap`] takes in a frame, in addition to its name and its object.
 const MAP_BYTES_MIN: usize = 64;
 
 impl WireMap {
-    /// Its size in a frame, in bytes. A deleted object is only a name, but there may be tens of thousands of them.
+    /// The size in a frame, in bytes. The name is counted too: a deleted object consists only of its name, but there may
+    /// be tens of thousands of deleted objects.
     pub fn bytes(&self) -> usize {
         let key = self.read.key();
         let object = self.object.as_ref().map_or(0, Bytes::len);
@@ -64,12 +66,13 @@ pub struct WireAssignment {
     /// True if no other node can ever have run this pod.
     #[serde(default)]
     pub fresh: bool,
-    /// Proves to later leaders that a worker was sent this pod; empty for members.
+    /// A signature with which a worker can prove to later leaders that it was assigned this pod. Empty for members.
     #[serde(default)]
     pub seal: Bytes,
 }
 
-/// A lease for unique pods: the leader has confirmed that it received a reply of this node.
+/// Allows this node to run unique pods (pods that must never run on two machines at once) for a limited time. The lease
+/// is granted when the leader confirms that it received a reply from this node.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct LeasePods {
@@ -94,7 +97,7 @@ pub enum AssignRefused {
         /// The term of that leader.
         term: u64,
     },
-    /// Changes came before this leader's full set.
+    /// The agent received an incremental update before it received this leader's full set of pods.
     #[error("send the full set of pods first")]
     FullSetWanted,
     /// The agent has stopped.
@@ -127,7 +130,7 @@ pub struct PodReport {
 #[rtype(result = "()")]
 pub struct PodNotes(pub Vec<PodNote>);
 
-/// An Event about a pod that its status does not show, such as a failed probe.
+/// An Event that reports something that the pod's status does not show, such as a failed probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodNote {
     /// Namespace.
@@ -153,7 +156,7 @@ pub struct HeldPod {
     pub pod: Bytes,
     /// `PodStatus` as it was last reported.
     pub status: Bytes,
-    /// The seal of the assignment.
+    /// The signature that came with the assignment; see [`WireAssignment::seal`].
     #[serde(default)]
     pub seal: Bytes,
 }
@@ -185,11 +188,11 @@ pub struct NodeDescription {
     pub addresses: Vec<std::net::IpAddr>,
     /// Why pods cannot run here now; `None` if they can.
     pub problem: Option<String>,
-    /// Pods that are wanted and have not ended.
+    /// The number of pods that are assigned to this node and have not ended.
     pub active_pods: usize,
     /// The active pods that have a running container.
     pub running_pods: usize,
-    /// Pods that were found running and that no leader has claimed.
+    /// The number of pods that the agent found already running, and that no leader has assigned to this node since.
     pub unclaimed_pods: usize,
     /// The resource usage of each pod.
     pub usage: Vec<PodUsage>,

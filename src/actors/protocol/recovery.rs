@@ -1,5 +1,6 @@
-//! The messages of a recovery from a lost majority: promising a new epoch, and starting it. `crate::raft::recovery`
-//! explains why they are safe.
+//! The messages of a recovery from a lost majority. A recovery starts a new epoch of the cluster. The *winner* is the
+//! surviving peer whose log the new epoch starts with. First all survivors promise the epoch to the winner, and then the
+//! winner begins the epoch. `crate::raft::recovery` explains why this is safe.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +20,13 @@ pub struct MakePromise {
     pub cluster: u64,
     /// The epoch, and its winner.
     pub promise: Promise,
-    /// The peer that is asked. Members' certificates name no node, so a relay could pass the call to another member.
-    /// Earlier versions do not send it.
+    /// The peer that must answer. A member's certificate contains no node name, so without this field a proxy could
+    /// forward the call to another member unnoticed. Earlier versions do not send this field.
     #[serde(default)]
     pub to: Option<PeerId>,
 }
 
-/// The promise of one epoch to one winner.
+/// A peer's promise that only `winner` may begin `epoch`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
     /// The epoch that is to begin.
@@ -37,19 +38,19 @@ pub struct Promise {
 /// Why a peer does not promise. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PromiseRefused {
-    /// It is not a member of that cluster.
+    /// The peer is not a member of the requested cluster.
     #[error("it is not a member of that cluster")]
     NotMember,
     /// The call was meant for another peer.
     #[error("another process answers at its address")]
     OtherPeer,
-    /// It is in that epoch already, or in a later one.
+    /// The peer is already in the requested epoch, or in a later epoch.
     #[error("it belongs to epoch {0} already")]
     Begun(u64),
-    /// It promised this epoch to another winner, or it promised a later epoch.
+    /// The peer promised the requested epoch to another winner, or it promised a later epoch.
     #[error("it promised epoch {} to {}", .0.epoch, .0.winner)]
     Promised(Promise),
-    /// It still has a leader.
+    /// The peer is still in contact with a leader.
     #[error("it hears a leader")]
     LeaderLives,
 }
@@ -64,17 +65,17 @@ pub struct BeginEpoch {
     pub term: Term,
     /// The contacts of the survivors, including the receiving peer.
     pub survivors: BTreeMap<PeerId, Bytes>,
-    /// The record of the recovery.
+    /// The writes that store a description of this recovery in the new epoch's state.
     pub record: Vec<Operation>,
 }
 
 /// Why a peer does not begin an epoch. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BeginRefused {
-    /// Its latest promise is not for this epoch with itself as the winner.
+    /// The peer's latest promise is for another epoch or for another winner.
     #[error("that epoch is not promised to it (any more)")]
     NotPromised,
-    /// It has no state to begin with.
+    /// The peer has no state from which the epoch could start.
     #[error("it holds no state")]
     NoState,
 }

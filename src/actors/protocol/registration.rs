@@ -1,8 +1,8 @@
 //! Builds the writes that register a process as a Node object, and that report the status of a node and its pods. Also
 //! reads the registration from a Node.
 //!
-//! This module does no I/O. The Node has the incarnation and the [`Contact`] as annotations, so a new leader needs only
-//! the store to reach every node.
+//! This module does no I/O. The Node's annotations hold the incarnation (the id of the node's current process) and the
+//! [`Contact`]. So a new leader needs only the store to reach every node.
 
 use k8s_openapi::api::core::v1::Node;
 use memchr::memmem;
@@ -18,12 +18,13 @@ use crate::store::{Revision, View};
 
 /// Pod conditions that a node reports only while they are true.
 const TRANSIENT_CONDITIONS: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
-/// The form of [`CONTACT`] in the stored JSON of a Node. Nothing else can match it: no label can have such a value,
-/// quotes inside a string are escaped, and clients cannot write this annotation.
+/// The text with which the [`CONTACT`] annotation starts in the stored JSON of a Node. This text cannot occur anywhere
+/// else: a label cannot have such a value, quotes inside strings are escaped, and clients cannot write this annotation.
 const CONTACT_FIELD: &str = "\"kagero.dev/contact\":\"{";
 
-/// The Nodes that a Kagero process registered, with incarnation and contact. Others are not decoded, because there may
-/// be any number of them, of any size. A Node that cannot be read is left out; the informer logs it.
+/// The Nodes that a Kagero process registered, each with its incarnation and contact. Other Nodes are not decoded,
+/// because clients may create any number of them, of any size. A Node that cannot be decoded is skipped; the informer
+/// logs that error.
 pub(crate) fn nodes(view: &View) -> impl Iterator<Item = (Node, PeerId, Contact)> {
     view.range("nodes/")
         .filter_map(|(_, record)| node(&record.value))
@@ -45,8 +46,8 @@ pub fn registered(node: &Node) -> Option<(PeerId, Contact)> {
     Some((PeerId(id), contact))
 }
 
-/// The write that registers an incarnation: it creates the Node, or takes over the one that exists at this revision. So
-/// if two processes want the same name at once, one is refused.
+/// The write that registers an incarnation. The write creates the Node, or patches the `existing` Node if its revision is
+/// unchanged. So if two processes want the same name at the same time, one of the two writes is refused.
 ///
 /// A termination notice of the earlier process is kept only if the machine is the same and has not rebooted. Without
 /// the notice, pods would move back to this node until the new process has announced the termination itself.
@@ -71,7 +72,8 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
                 incarnation: id.to_string(),
                 ..notice
             });
-            // Otherwise a worker could inherit the labels of another token by taking the name of a node that is gone.
+            // Remove the earlier labels. Otherwise a worker could get the labels of another token, by taking the name of
+            // a node that is gone.
             let earlier = registered(old_node).filter(|_| contact.token.is_some());
             for key in earlier
                 .into_iter()
@@ -94,7 +96,7 @@ pub fn register(existing: Option<&(Node, Revision)>, id: PeerId, contact: &Conta
     node_request(name, None, verb)
 }
 
-/// The announced termination of the machine that a process runs on, from the Node of the earlier process.
+/// The termination notice in the earlier process's Node, if the new process runs on the same boot of the same machine.
 fn inherited_notice(old_node: &Node, contact: &Contact) -> Option<TerminationNotice> {
     let (_, earlier) = registered(old_node)?;
     let boot_of = |contact: &Contact| (contact.machine_id.clone(), contact.boot_id.clone());
@@ -129,8 +131,9 @@ pub fn remove_pod(key: &ObjectKey, uid: &str) -> Request {
     pod_request(key, None, Verb::Delete(deletion))
 }
 
-/// The write of a pod's status as its node reports it. The UID in it protects a newer pod of the same name. Conditions
-/// that others have set (readiness gates) stay; everything else is as the node reports it. `status` must be an object.
+/// The write of a pod's status as the pod's node reports it. The write contains the UID, so it cannot change a newer pod
+/// with the same name. Conditions that other clients have set, such as readiness gates, are kept. All other fields get
+/// the reported values. `status` must be a JSON object.
 pub fn report_pod(key: &ObjectKey, uid: &str, mut status: Value) -> Request {
     if let Some(conditions) = status["conditions"].as_array_mut() {
         for name in TRANSIENT_CONDITIONS {
@@ -227,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_inherits_no_label_of_another_token() {
+    fn a_worker_does_not_inherit_the_labels_of_the_earlier_process() {
         let mut earlier = contact(4);
         earlier.labels.insert("pci".to_owned(), "yes".to_owned());
         let Verb::Create(node) = register(None, PeerId(1), &earlier).verb else {

@@ -68,8 +68,8 @@ impl Call {
         }
     }
 
-    /// Whether this frame may be sent to `node`. A worker only receives queries, because all other frames contain the
-    /// cluster's data.
+    /// Whether this call may be sent to `node`. A worker may only be asked about itself, because all other calls
+    /// contain the cluster's data.
     pub fn may_be_sent_to(&self, node: &Speaker) -> bool {
         match node {
             Speaker::Member => true,
@@ -80,8 +80,9 @@ impl Call {
 }
 
 impl Answer {
-    /// Returns the part of a node's answer that can be trusted. From a worker, that is only its identity and whether it
-    /// has a leader; `None` if the answer has neither. A lie about the leader can only delay a recovery.
+    /// Returns the part of a node's answer that can be trusted. A worker is trusted only about its own identity, and about
+    /// whether it has a leader. Returns `None` if the answer contains neither. If a worker lies about having a leader, it
+    /// can only delay a recovery.
     pub fn trusted_part(self, sender: &Speaker) -> Option<Self> {
         let node = match sender {
             Speaker::Member => return Some(self),

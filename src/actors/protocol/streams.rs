@@ -1,8 +1,7 @@
-//! The frames between two nodes that connect a client to a pod: to a command, to a container's own input and output, or
-//! to a port.
+//! The frames that two nodes exchange to connect a client to a pod, for `kubectl exec`, `attach` and `port-forward`.
 //!
-//! Each client has its own connection between the two nodes, so that it survives a change of leader. Each side has at
-//! most [`STREAM_PIECES_MAX`] unacknowledged chunks in flight.
+//! Each client has its own connection between the two nodes, so that its stream survives a change of leader. Each side
+//! has at most [`STREAM_PIECES_MAX`] unacknowledged chunks in flight.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -44,7 +43,7 @@ pub enum StreamTarget {
         container: String,
         /// The program and its arguments.
         command: Vec<String>,
-        /// The client sends its input.
+        /// Whether the client sends standard input.
         stdin: bool,
         /// Whether the command has a terminal.
         terminal: bool,
@@ -53,7 +52,7 @@ pub enum StreamTarget {
     Attach {
         /// The container's name.
         container: String,
-        /// The client sends its input.
+        /// Whether the client sends standard input.
         stdin: bool,
     },
     /// A TCP port.
@@ -71,14 +70,14 @@ pub enum ToPod {
     InputEnded,
     /// The terminal's size has changed.
     Size(TerminalSize),
-    /// The client has read this many output chunks, so the same number may be sent again.
+    /// The client has read this many output chunks, so the pod's side may send that many more.
     Taken(usize),
 }
 
 /// Frames from the pod's side.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum FromPod {
-    /// The stream is open. This is the first frame, unless that is `Refused`.
+    /// The stream is open. The first frame is always either `Opened` or `Refused`.
     Opened {
         /// Whether the target accepts input.
         stdin: bool,
@@ -87,8 +86,8 @@ pub enum FromPod {
     },
     /// The stream could not be opened.
     Refused(Status),
-    /// Output, or the end.
+    /// A chunk of output, or the end of the output.
     Output(ExecOutput),
-    /// The pod has read this many input chunks, so the same number may be sent again.
+    /// The pod has read this many input chunks, so the client's side may send that many more.
     Taken(usize),
 }

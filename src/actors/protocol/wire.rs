@@ -14,7 +14,7 @@ use super::node_messages::{HeldPod, NodeDescription, PodNote, PodReport, WireAss
 use super::recovery::{BeginEpoch, MakePromise};
 use super::streams::{FromPod, ToPod};
 use super::workers::{
-    CertificateRequest, IssuedCertificate, NewsPart, PodCertificateWish, PodName,
+    CertificateRequest, IssuedCertificate, NewsPart, PodCertificateCall, PodName,
 };
 use crate::env::data_plane::mode::PodNetworkInfo;
 use crate::raft::{ClusterId, Configuration, Envelope, PeerId, Position, RecoveryReport};
@@ -23,7 +23,8 @@ use crate::resource::cache::usage::NodeUsage;
 use crate::resource::pod_certificate::Verdict;
 use crate::store::{Outcome, Revision};
 
-/// How a node is reached, and its properties. Stored beside its id in the Raft configuration, and in its Node object.
+/// A node's addresses and properties. The contact is stored in two places: in the Raft configuration, and in the Node
+/// object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Contact {
@@ -39,7 +40,7 @@ pub struct Contact {
     pub boot_id: String,
     /// Whether the node may be a voter.
     pub may_vote: bool,
-    /// Labels that its operator gave it.
+    /// The labels that the operator gave to the node.
     pub labels: BTreeMap<String, String>,
     /// The node understands [`Call::Commit`]. Earlier versions do not send this field.
     #[serde(default)]
@@ -47,20 +48,22 @@ pub struct Contact {
     /// The largest cluster state that the node can hold, in bytes; 0 from versions that do not send it.
     #[serde(default)]
     pub state_quota: u64,
-    /// The ranges from which the node's pod range is allocated (`--pod-cidr`). Read when its registration is planned.
+    /// The ranges from which the node's pod range is allocated (`--pod-cidr`). The allocation happens when the node
+    /// registers.
     #[serde(default)]
     pub pod_cidr: Option<String>,
-    /// The node's gateway address in the pod range that it used before. It gets that range again if it is still free.
+    /// The node's gateway address in its previous pod range. The node gets that range again if the range is still free.
     #[serde(default)]
     pub pod_gateway: Option<IpAddr>,
-    /// The name of the token with which it joined; `None` if it has the cluster's secret. Set by the admitting member.
+    /// The name of the token with which the node joined; `None` if the node has the cluster's secret. The member that
+    /// admits the node sets this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// The process id from its certificate. It distinguishes processes that got the same name with their tokens.
+    /// The process id from a worker's certificate. It tells apart processes whose certificates have the same node name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub process: Option<String>,
-    /// True if pods reach the API at their gateway, on the same port. That is the case if `api` is a loopback address
-    /// or is not in the pods' first address family.
+    /// True if pods reach the API at their gateway address, with the port of `api`. Pods need this if `api` is a loopback
+    /// address, or if `api` is not in the pods' first address family.
     #[serde(default)]
     pub api_at_gateway: bool,
     /// How its pods are reached from other machines.
@@ -85,22 +88,22 @@ impl Contact {
 pub enum FromDialler {
     /// Raft messages. They are not answered.
     Raft(Vec<Envelope>),
-    /// A request, which [`FromListener::Answer`] with the same id answers.
+    /// A request. The response is a [`FromListener::Answer`] with the same id.
     Call {
         /// Unique on the connection.
         id: u64,
         /// The request.
         call: Call,
     },
-    /// A message in the leader's session with a node, which has a connection of its own.
+    /// A message in the leader's session with a node. Each session has its own connection.
     Link(ToNode),
     /// Stream a log, on a connection of its own.
     ReadLog(OpenLog),
-    /// The reader has read this many chunks of the log, so the same number may be sent again.
+    /// The reader has read this many chunks of the log, so the other side may send that many more.
     LogTaken(usize),
     /// Connect to something in a pod, on a connection of its own.
     Stream(ToPod),
-    /// Send the objects that a node without a replica needs, now and whenever they change, on a connection of its own.
+    /// Subscribe to the objects that a node without a replica needs, and to their changes. Uses its own connection.
     Follow,
 }
 
@@ -132,8 +135,8 @@ pub enum FromListener {
 pub enum Call {
     /// Get the node's [`Identity`].
     Who,
-    /// Become a member of this new cluster. Sent by the node that bootstraps it, once every seed has answered that it
-    /// is in no cluster.
+    /// Become a member of this new cluster. The node that bootstraps the cluster sends this call, after every seed node
+    /// has answered that it is in no cluster.
     Form {
         /// The new cluster.
         cluster: ClusterId,
@@ -146,10 +149,11 @@ pub enum Call {
         id: PeerId,
         /// How it is reached.
         contact: Contact,
-        /// It was admitted before, so it must not take its name from a later process that has it now.
+        /// True if this process was admitted before. Then it must not take its node name back from a later process.
         #[serde(default)]
         again: bool,
-        /// False once forwarded, so that two nodes with outdated information cannot send it back and forth.
+        /// Whether the receiver may forward the call. False after one forwarding, so that two nodes with outdated
+        /// information about the leader cannot send the call back and forth.
         forward: bool,
     },
     /// Commit transactions that the sender has planned (leader only).
@@ -171,10 +175,10 @@ pub enum Call {
     /// A request about pushed images.
     Image(ImageCall),
     /// Request a certificate for one of the sender's pods, or get the result of that request.
-    GetPodCertificate(Box<PodCertificateWish>),
+    GetPodCertificate(Box<PodCertificateCall>),
 }
 
-/// The answer to a [`Call`].
+/// The answer to a [`Call`]. Each variant names the call that it answers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Answer {
     /// To `Who`.
@@ -187,17 +191,17 @@ pub enum Answer {
     Committed(Vec<Result<Outcome, ProposeError>>),
     /// To `Describe`.
     Described(ClusterStatus),
-    /// To `Measure`: by node.
+    /// To `Measure`: the resource usage, by node name.
     Measured(Vec<(String, NodeUsage)>),
     /// To `GetRecoveryReport`.
     Testified(RecoveryReport),
-    /// To `Promise`: how far the node's log reaches. This does not change any more.
+    /// To `Promise`: the end of the node's log. After the promise, the log no longer changes.
     Promised(Position),
     /// To `Begin`: the epoch's first revision.
     Begun(Revision),
     /// To `GetCertificate`.
     Certificate(IssuedCertificate),
-    /// To `GetTokens`: by their names.
+    /// To `GetTokens`: the pod's tokens, by token name.
     Tokens(BTreeMap<String, String>),
     /// To `Image`.
     Image(ImageAnswer),
@@ -216,20 +220,20 @@ pub struct Identity {
     pub cluster: Option<ClusterId>,
     /// The leader's peer address, if it knows one.
     pub leader: Option<String>,
-    /// The cluster's members if this node leads, so a node that is not listed is not a member. Empty if it does not lead,
-    /// because it may lag behind.
+    /// The cluster's complete list of members, if this node leads. Empty if this node does not lead, because then its
+    /// list may be outdated.
     #[serde(default)]
     pub members: Vec<PeerId>,
-    /// The node is in no cluster, but a leader tried to reach an earlier process of the same node. So the cluster of
-    /// that process is alive.
+    /// The node is in no cluster, but a leader tried to reach an earlier process of the same node. This proves that the
+    /// earlier process's cluster still exists.
     #[serde(default)]
     pub called: bool,
-    /// The node is in no cluster, but may at any moment start the cluster that it has claimed or proposed.
+    /// The node is in no cluster yet, but it has claimed or proposed a new cluster, and may start that cluster at any time.
     #[serde(default)]
     pub bootstraps: bool,
     /// API addresses of the cluster's members, for nodes that hold no replica.
     pub apis: Vec<String>,
-    /// Their peer addresses.
+    /// Peer addresses of the cluster's members.
     #[serde(default)]
     pub replicas: Vec<String>,
 }
@@ -245,20 +249,21 @@ pub enum ToNode {
         term: u64,
         /// The incarnation that the leader wants to reach.
         to: PeerId,
-        /// The leader's peer address, in case another incarnation answers and needs to find the cluster; "" if not sent.
+        /// The leader's peer address; "" if not sent. If another incarnation than `to` receives this message, it uses the
+        /// address to find the cluster.
         #[serde(default)]
         leader: String,
         /// The range of the node's pods, from its Node.
         #[serde(default)]
         pod_range: Option<String>,
     },
-    /// ConfigMaps and Secrets that pods of the next `Assign`, or of earlier ones, read.
+    /// ConfigMaps and Secrets that the node's pods read. The pods are in the next `Assign` or in an earlier `Assign`.
     Maps(Vec<WireMap>),
-    /// Part of the next `Assign`'s `upsert`, which would be too large for one frame.
+    /// Some of the pods for the `upsert` list of the next `Assign`. Used when the whole list does not fit into one frame.
     Part(Vec<WireAssignment>),
     /// Pods that this node must run.
     Assign {
-        /// True if pods that are not in `upsert` are not wanted.
+        /// True if `upsert` is the full set, so that the node must remove all other pods.
         full: bool,
         /// New or changed pods.
         upsert: Vec<WireAssignment>,
@@ -267,8 +272,9 @@ pub enum ToNode {
     },
     /// Asks for the node's description, which also shows that the node is alive.
     Poll,
-    /// A lease for unique pods: the leader received the description with this number, and then a quorum confirmed that
-    /// it leads. The lease counts from when the description was sent. Only for nodes that number their descriptions.
+    /// A lease for unique pods (see `lease.rs`). The leader received the description with this number, and afterwards a
+    /// quorum confirmed that the leader still leads. The lease starts at the time when the node sent the description.
+    /// Only nodes that number their descriptions get leases.
     Lease {
         /// The description's number.
         number: u64,
@@ -280,8 +286,9 @@ pub enum ToNode {
 /// Messages from a node to the leader in their session.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ToLeader {
-    /// The pods that a leader of an earlier epoch assigned to this node and that it still has. Sent before `Opened` to
-    /// a leader of a later epoch, because its store may lack them and it must know them before it assigns pods.
+    /// The pods that the node still has from a leader of an earlier epoch. The node sends them to a leader of a later
+    /// epoch, before `Opened`. The new leader's store may lack these pods, and the leader must know about them before it
+    /// assigns pods.
     Holds(Vec<HeldPod>),
     /// The session is open; with the node's description.
     Opened(NodeDescription),

@@ -1,4 +1,5 @@
-//! The requests from nodes without a replica to members: for certificates, pod tokens, and updates of the state.
+//! The messages between members and nodes that have no replica of the state. Such nodes request certificates, pod tokens,
+//! and updates of the state.
 
 use bytes::Bytes;
 use kagero_trust::JoinRequest;
@@ -18,7 +19,7 @@ pub struct CertificateRequest {
 /// A worker's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedCertificate {
-    /// The certificate in DER, and the certificates that link it to an older authority.
+    /// The worker's certificate in DER, followed by the certificates that link it to an older certificate authority.
     pub chain: Vec<Bytes>,
     /// The certificates of the members' authorities, in DER.
     pub authorities: Vec<Bytes>,
@@ -39,22 +40,24 @@ pub struct PodName {
 
 /// A node asks for the certificate of one of its pods.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PodCertificateWish {
+pub struct PodCertificateCall {
     /// The pod.
     pub pod: PodName,
-    /// The id of one of its `podCertificate` sources.
+    /// The id of one of the pod's `podCertificate` volume sources.
     pub source: u64,
     /// A PKCS #10 request in DER with the public key.
     pub stub: Bytes,
 }
 
-/// A part of a message with changes of Nodes, Services and other objects that a node without a replica needs.
+/// One part of an update for a node without a replica. An update contains changes of Nodes, Services and the other
+/// objects that the node needs. A large update is split into several parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewsPart {
-    /// This is the first part of a message with the whole state. Objects that are in none of its parts were deleted.
+    /// True for the first part of an update that contains the whole state. Any object that is missing from that update
+    /// was deleted.
     pub begins: bool,
-    /// Keys of the store with their values; `None` if they are gone.
+    /// Keys of the store with their values. The value is `None` if the key was deleted.
     pub changes: Vec<(String, Option<Bytes>)>,
-    /// This is the last part of the message.
+    /// True for the last part of an update.
     pub ends: bool,
 }

@@ -11,7 +11,7 @@ use crate::store::View;
 pub struct SoftState {
     /// The cluster and epoch.
     pub cluster: ClusterId,
-    /// This incarnation.
+    /// The Raft id of this process.
     pub id: PeerId,
     /// Its role.
     pub role: Role,
@@ -21,7 +21,8 @@ pub struct SoftState {
     pub leader: Option<PeerId>,
     /// The voters, the learners and their contacts, according to the peer's log.
     pub configuration: Arc<Configuration>,
-    /// Whether this peer leads and has committed and applied an entry of its own term, so that its state is complete.
+    /// Whether this peer is the leader and has applied an entry of its own term. Only then is the peer's state known to
+    /// contain all committed writes.
     pub leads: bool,
 }
 
@@ -38,7 +39,7 @@ impl ClusterView {
     /// The contact of a member.
     pub fn contact(&self, id: PeerId) -> Option<Contact> {
         let bytes = self.soft_state.configuration.contacts.get(&id)?;
-        // `Contact::encode` wrote it. If it cannot be decoded, this version cannot reach the node.
+        // `Contact::encode` wrote these bytes. If this version cannot decode them, it cannot reach the node either.
         Contact::decode(bytes).ok()
     }
 

@@ -1,5 +1,5 @@
-//! [`Member`] is the state that a Raft peer has only while it is in a cluster: the core, the store, and the requests
-//! that wait for them.
+//! [`Member`] is the state that a Raft peer has only while it is in a cluster: the Raft core, the store, and the pending
+//! requests.
 //!
 //! `peer.rs` handles the messages and performs the effects.
 
@@ -34,7 +34,7 @@ pub(super) struct Member {
     pub(super) tags: BTreeMap<Tag, Pending>,
     pub(super) next_tag: Tag,
     pub(super) next_sequence: u64,
-    /// The term in which this peer leads with a complete state, if it does.
+    /// The term in which this peer leads. `None` unless the peer is the leader and has applied an entry of that term.
     pub(super) leading_term: Option<Term>,
     /// The soft state that was last published.
     pub(super) last_published: Option<SoftState>,
@@ -43,9 +43,9 @@ pub(super) struct Member {
     pub(super) applied: Index,
     /// The term of the entry at `applied`.
     pub(super) applied_term: Term,
-    /// This peer began an epoch and has published nothing since: watches must start again.
+    /// True if this peer has begun an epoch and has not yet published the new state. All watches must then restart.
     pub(super) is_new_epoch: bool,
-    /// A snapshot for another member is being encoded.
+    /// The task that is encoding a snapshot for another member, if there is one.
     pub(super) encoding: Option<SpawnHandle>,
     /// How much history the store keeps for watches that begin in the past.
     history: HistoryBounds,
@@ -57,7 +57,7 @@ pub(super) struct EpochStart {
     /// The epoch's terms are higher than this one.
     pub(super) term: Term,
     pub(super) configuration: Configuration,
-    /// The record of the recovery.
+    /// The writes that store a description of the recovery.
     pub(super) record: Vec<Operation>,
     /// Computes further writes from the state at the end of the log.
     pub(super) extra_operations: fn(&EndedEpoch<'_>) -> Vec<Operation>,
@@ -71,7 +71,7 @@ pub(super) enum Pending {
 }
 
 impl Member {
-    /// The member of a peer that bootstraps a cluster, or of one that joins.
+    /// Creates the state of a peer that bootstraps a cluster, or that joins a cluster if `bootstrap` is `None`.
     pub(super) fn new(
         id: PeerId,
         config: Config,
@@ -80,8 +80,8 @@ impl Member {
         now: Duration,
         entropy: StdRng,
     ) -> Self {
-        // A peer that bootstraps begins as if it had restored the empty state; one that joins receives a snapshot
-        // before any entry.
+        // A peer that bootstraps starts with an empty state, which counts as applied up to `BOOTSTRAP_INDEX`. A peer that
+        // joins has applied nothing, and receives a snapshot before any entry.
         let bootstrapped = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
         let (applied, applied_term) = if bootstrap.is_some() {
             bootstrapped
@@ -184,7 +184,7 @@ impl Member {
         }
     }
 
-    /// Begins an epoch with a state from the archive: like [`Self::begin_epoch`], but with no log before.
+    /// Begins an epoch with a state from a backup. Like [`Self::begin_epoch`], but there is no earlier log to apply.
     pub(super) fn restored(
         id: PeerId,
         config: Config,
@@ -222,7 +222,7 @@ impl Member {
         }
     }
 
-    /// Whether this member has a state. One that joins has none until its first snapshot.
+    /// Whether this member has a state. A member that joins a cluster has no state until it receives its first snapshot.
     pub(super) fn has_state(&self) -> bool {
         self.applied > 0
     }
@@ -236,7 +236,7 @@ impl Member {
         }
     }
 
-    /// A fresh tag for a request.
+    /// Stores a pending request, and returns a new tag. The Raft core uses the tag when it answers the request.
     pub(super) fn register_request(&mut self, pending: Pending) -> Tag {
         self.next_tag += 1;
         self.tags.insert(self.next_tag, pending);
@@ -246,9 +246,9 @@ impl Member {
     /// Replaces the state with a snapshot. If the snapshot cannot be decoded, the process stops, because the replicas
     /// would otherwise diverge.
     ///
-    /// Unlike encoding, decoding does not yield, because the next entries must be applied to the result. This only
-    /// delays a learner, or a voter that was away for a long time. If the leader needs that voter meanwhile, it may
-    /// cause one election.
+    /// Unlike encoding, decoding does not yield to other tasks, because the next entries must be applied to the decoded
+    /// state. Only a learner, or a voter that was away for a long time, is blocked in this way. If the leader needs that
+    /// voter for its quorum in the meantime, there may be one extra election.
     pub(super) fn restore(&mut self, snapshot: &Snapshot) {
         self.store = match Store::restore(&snapshot.data) {
             Ok(store) => store.with_history(self.history),
@@ -269,7 +269,7 @@ impl Member {
             assert_eq!(
                 entry.index,
                 self.applied + 1,
-                "entries are applied in order, each once"
+                "entries should be applied in order, and each entry only once"
             );
             self.applied = entry.index;
             self.applied_term = entry.term;
@@ -295,8 +295,9 @@ impl Member {
         applied.outcome
     }
 
-    /// Lets the callers of accepted proposals wait for their entries, and refuses the others.
-    pub(super) fn await_proposed(&mut self, tag: Tag, accepted: Result<(Index, Term), Rejected>) {
+    /// Handles the core's answer to a request. If proposals were accepted, their callers now wait until the entries are
+    /// applied. If the proposals were rejected, their callers get the error.
+    pub(super) fn on_proposed(&mut self, tag: Tag, accepted: Result<(Index, Term), Rejected>) {
         match (self.tags.remove(&tag), accepted) {
             (Some(Pending::Propose(answers)), Ok((first, term))) => {
                 for (index, answer) in (first..).zip(answers) {
@@ -313,7 +314,7 @@ impl Member {
                 let _ = answer.send(accepted.map(|_| ()));
             }
             (Some(Pending::Read(_)) | None, _) => {
-                unreachable!("the core answers a tag by its own kind, once")
+                unreachable!("the core answers each proposal once, and answers reads separately")
             }
         }
     }

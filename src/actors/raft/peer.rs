@@ -1,8 +1,8 @@
 //! [`RaftPeer`], the actor around the consensus core and the store: it feeds the core, applies committed entries to the
 //! store, and publishes the changes.
 //!
-//! It performs a [`Ready`] in the order that its documentation demands: restore, apply, answer, send. Envelopes leave
-//! through [`SendEnvelopes`]; the connections are in `transport.rs`.
+//! The actor handles each [`Ready`] in the order that the documentation of `Ready` requires: restore, apply, answer,
+//! send. Messages to other peers (envelopes) leave through [`SendEnvelopes`]. The connections are in `transport.rs`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -43,10 +43,10 @@ pub mod removed;
 pub mod snapshot;
 pub mod transfer;
 
-/// Interval of the timer while the core does not tick, because this node is in no cluster.
+/// The timer's interval while the Raft core does not tick, for example because this node is in no cluster.
 const IDLE_INTERVAL_MS: u64 = 50;
-/// The maximum number of contacts kept for peers outside of the configuration. It is more than any cluster has members.
-/// These contacts are dropped when the configuration changes.
+/// The maximum number of contacts kept for peers outside of the configuration. No cluster has this many members. These
+/// contacts are dropped when the configuration changes.
 const INTRODUCED_MAX: usize = 64;
 
 /// Take part in a cluster: bootstrap it or join it. The answer is whether this peer takes part.
@@ -89,7 +89,7 @@ pub struct Reconfigure(pub Change);
 #[rtype(result = "Option<(ClusterId, Status)>")]
 pub struct GetStatus;
 
-/// Get the changes, after a revision, of keys with this prefix, as far as the store remembers them.
+/// Get the changes of the keys with this prefix after a revision. Fails if the store no longer has all of these changes.
 #[derive(Message, Debug)]
 #[rtype(result = "Result<Vec<Event>, Compacted>")]
 pub struct GetHistory {
@@ -99,7 +99,7 @@ pub struct GetHistory {
     pub after: Revision,
 }
 
-/// Sent by the peer: envelopes for other peers, with their contacts. They may be lost.
+/// Sent by the peer: envelopes for other peers, and the contacts of those peers. Delivery is not guaranteed.
 #[derive(Message, Debug)]
 #[rtype(result = "()")]
 pub struct SendEnvelopes {
@@ -130,20 +130,20 @@ pub struct ProgressListeners {
     /// Receives every change (`StoreService`).
     pub published: Recipient<Published>,
     /// The actors that work only on the leader.
-    pub leader_team: Vec<LeaderMember>,
+    pub leader_listeners: Vec<LeaderListener>,
 }
 
 /// One of the actors that work only on the leader.
-pub struct LeaderMember {
+pub struct LeaderListener {
     /// Receives a message when this node begins to lead.
-    pub became: Recipient<BecameLeader>,
+    pub became_leader: Recipient<BecameLeader>,
     /// Receives the changes while this node leads.
     pub applied: Recipient<Applied>,
     /// Receives a message when this node no longer leads.
-    pub lost: Recipient<LostLeadership>,
+    pub lost_leadership: Recipient<LostLeadership>,
 }
 
-impl LeaderMember {
+impl LeaderListener {
     /// Creates the recipients from an actor that handles all three messages.
     pub fn of<A>(address: &Addr<A>) -> Self
     where
@@ -153,9 +153,9 @@ impl LeaderMember {
             + Handler<LostLeadership>,
     {
         Self {
-            became: address.clone().recipient(),
+            became_leader: address.clone().recipient(),
             applied: address.clone().recipient(),
-            lost: address.clone().recipient(),
+            lost_leadership: address.clone().recipient(),
         }
     }
 }
@@ -164,10 +164,10 @@ impl LeaderMember {
 ///
 /// - While `inputs` or `proposals` is not empty, a `Flush` is queued.
 /// - Everything in `proposals` arrived after everything in `inputs`.
-/// - A member's `leading_term` is set only between `BecameLeader` and `LostLeadership`.
-/// - A member's `contacts` are those of the newest configuration in its log.
-/// - `previous` is never stepped again, and its epoch is earlier than the epoch of `member`.
-/// - If `promise` is set, its epoch is at least that of `previous` and of `member`.
+/// - `member.leading_term` is set only between `BecameLeader` and `LostLeadership`.
+/// - `member.contacts` holds the contacts of the newest configuration in the log.
+/// - `previous` never receives another input, and its epoch is earlier than the epoch of `member`.
+/// - If `promise` is set, the promised epoch is not earlier than the epochs of `previous` and `member`.
 pub struct RaftPeer {
     id: PeerId,
     config: Config,
@@ -181,8 +181,8 @@ pub struct RaftPeer {
     member: Option<Member>,
     inputs: Vec<Input>,
     proposals: Proposals,
-    /// This peer's state from an earlier epoch, in which it no longer takes part. It serves reads until the state of
-    /// the current epoch has arrived, and a recovery may start from it.
+    /// This peer's state from an earlier epoch, in which the peer no longer takes part. Reads use this state until the
+    /// state of the current epoch has arrived. A recovery may also start from this state.
     previous: Option<Member>,
     /// The latest promise that this peer made in a recovery.
     promise: Option<Promise>,
@@ -190,11 +190,12 @@ pub struct RaftPeer {
     elections_stopped: bool,
     /// Fires at the core's next deadline.
     timer: Option<SpawnHandle>,
-    /// When the timer fires, on the clock.
+    /// The time of `clock` at which the timer fires.
     timer_due: Duration,
-    /// Contacts of peers that this node's configuration does not name. Some of them dialled this node: a learner
-    /// without a snapshot knows no configuration, but must answer its leader. The others were in the configuration
-    /// before this one.
+    /// Contacts of peers that are not in this node's configuration. There are two kinds of such peers:
+    ///
+    /// - Peers that dialled this node. A learner without a snapshot has no configuration, but must answer its leader.
+    /// - Peers that were in the previous configuration.
     introduced: BTreeMap<PeerId, Bytes>,
 }
 
@@ -249,7 +250,8 @@ impl RaftPeer {
         let ticking = self.member.as_ref().filter(|_| !self.elections_stopped);
         let wait = ticking.map_or(idle, |member| {
             let wait = member.raft.deadline().saturating_sub(self.clock.now());
-            // An early tick is harmless, but a leader would need a second one for its heartbeat.
+            // Aligning with the node's other timers may fire early. A leader would then need a second tick to send its
+            // heartbeat, so a leader uses the exact time.
             let leads = member.raft.role() == Role::Leader;
             if leads { wait } else { timers::delay(wait) }
         });
@@ -267,8 +269,8 @@ impl RaftPeer {
         }));
     }
 
-    /// Sets the timer again if it would fire too late, because the cluster is no longer idle.
-    fn advance_timer(&mut self, ctx: &mut Context<Self>) {
+    /// Sets the timer again if the core's deadline has moved earlier. This happens when an idle cluster gets work.
+    fn reset_timer_if_late(&mut self, ctx: &mut Context<Self>) {
         let is_late = self.timer_due > self.clock.now() + self.config.heartbeat
             && (self.member.as_ref()).is_some_and(|member| member.raft.deadline() < self.timer_due);
         if is_late && !self.elections_stopped {
@@ -297,7 +299,7 @@ impl Handler<StartRaft> for RaftPeer {
         if self.has_promised_later_epoch(cluster) {
             return false;
         }
-        // The peer that began this epoch receives this message too, and already takes part.
+        // The peer that began this epoch also receives this message, but is already in the epoch.
         if !self.may_advance_to(cluster) {
             return true;
         }
@@ -312,7 +314,7 @@ impl Handler<StartRaft> for RaftPeer {
             entropy,
         )
         .with_history(self.history);
-        self.inherit(&mut member);
+        self.carry_over_to(&mut member);
         self.member = Some(member);
         tracing::info!(id = %self.id, cluster = %format_args!("{:016x}", cluster.id), cluster.epoch, "started Raft");
         self.step(Input::Tick, ctx);
@@ -426,9 +428,9 @@ impl Handler<GetHistory> for RaftPeer {
 }
 
 impl RaftPeer {
-    /// Performs the core's output, in the order that its documentation requires. The metrics are only updated at ticks
-    /// and role changes, which is still more often than they are read.
-    fn perform(&mut self, ready: Ready, ticked: bool, ctx: &mut Context<Self>) {
+    /// Handles the core's output, in the order that the documentation of [`Ready`] requires. The metrics are updated only
+    /// at ticks and role changes, which is still more often than they are scraped.
+    fn perform(&mut self, ready: Ready, has_ticked: bool, ctx: &mut Context<Self>) {
         let now = self.clock.now();
         let Some(member) = &mut self.member else {
             return;
@@ -439,7 +441,7 @@ impl RaftPeer {
         }
         // Register the callers before applying, because a single voter commits a proposal in the same step.
         for (tag, accepted) in ready.proposed {
-            member.await_proposed(tag, accepted);
+            member.on_proposed(tag, accepted);
         }
         let events = member.apply(ready.committed);
         if restored {
@@ -471,7 +473,7 @@ impl RaftPeer {
         }
         if member.has_state() || self.previous.is_none() {
             self.previous = None;
-            if ticked || ready.role_changed {
+            if has_ticked || ready.role_changed {
                 let (epoch, view) = (member.cluster.epoch, member.store.view());
                 self.metrics.observe(epoch, &member.raft.status(now), &view);
                 self.metrics.add_counters(member.raft.counters());
@@ -496,8 +498,8 @@ impl RaftPeer {
         let (role, term) = (member.raft.role(), member.raft.term());
         let own_term_applied = role == Role::Leader && member.applied_term == term;
         let leading_term = own_term_applied.then_some(term);
-        let lost = member.leading_term.is_some() && member.leading_term != leading_term;
-        let won = leading_term.is_some() && member.leading_term != leading_term;
+        let has_lost_leadership = member.leading_term.is_some() && member.leading_term != leading_term;
+        let has_become_leader = leading_term.is_some() && member.leading_term != leading_term;
         member.leading_term = leading_term;
         let soft_state = SoftState {
             cluster: member.cluster,
@@ -519,12 +521,12 @@ impl RaftPeer {
                 soft_state,
             });
         }
-        for actor in &self.listeners.leader_team {
-            if lost {
-                actor.lost.do_send(LostLeadership);
+        for actor in &self.listeners.leader_listeners {
+            if has_lost_leadership {
+                actor.lost_leadership.do_send(LostLeadership);
             }
-            if won {
-                actor.became.do_send(BecameLeader {
+            if has_become_leader {
+                actor.became_leader.do_send(BecameLeader {
                     term,
                     view: view.clone(),
                 });

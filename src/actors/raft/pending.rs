@@ -1,5 +1,5 @@
-//! Tracks the callers that wait for their log entries to be applied. A caller gets an error if another leader's entry
-//! replaces its entry.
+//! Tracks the callers that wait for their log entries to be applied. A caller gets an error if another leader overwrites
+//! the caller's entry.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +12,25 @@ use crate::store::Outcome;
 /// Why a proposal has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lost {
-    /// An entry of another term was applied at its index, so it was certainly not executed.
+    /// An entry of another term was applied at the proposal's index, so the proposal was certainly not executed.
     Replaced,
-    /// A snapshot replaced its index, so it may have been executed.
+    /// A snapshot that includes the proposal's index was installed, so the proposal may have been executed.
     Unknown,
 }
 
-type Answer = oneshot::Sender<Result<Outcome, ProposeError>>;
+type ReplySender = oneshot::Sender<Result<Outcome, ProposeError>>;
 
-/// Waiting callers by log index. Invariant: every index is above the applied one.
+/// Waiting callers by log index. Invariant: every index is higher than the applied index.
 #[derive(Default)]
 pub(super) struct PendingProposals {
-    waiting: BTreeMap<Index, (Term, Answer)>,
+    waiting: BTreeMap<Index, (Term, ReplySender)>,
 }
 
 impl PendingProposals {
     /// Lets a caller wait for the entry of this index and term.
-    pub(super) fn wait(&mut self, index: Index, term: Term, answer: Answer) {
+    pub(super) fn wait(&mut self, index: Index, term: Term, answer: ReplySender) {
         if let Some((_, older)) = self.waiting.insert(index, (term, answer)) {
-            // In a later term this peer wrote the index again, so the older entry was removed without being committed.
+            // This peer has written the same index again in a later term, so the older entry was never committed.
             let _ = older.send(Err(Lost::Replaced.into()));
         }
     }
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_the_same_term_answers_with_its_outcome() {
+    fn a_caller_gets_the_outcome_if_the_applied_entry_has_its_term() {
         let mut pending = PendingProposals::default();
         let mut receiver = waiter(&mut pending, 5, 2);
         pending.on_applied(4, 2, None);
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_another_term_means_replaced() {
+    fn a_caller_gets_an_error_if_the_applied_entry_has_another_term() {
         let mut pending = PendingProposals::default();
         let mut receiver = waiter(&mut pending, 5, 2);
         pending.on_applied(5, 3, Some(Outcome::Committed { revision: 9 }));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_makes_covered_entries_unknown_and_keeps_later_ones() {
+    fn a_snapshot_fails_the_callers_up_to_its_index_and_later_callers_keep_waiting() {
         let mut pending = PendingProposals::default();
         let (mut early, mut late) = (waiter(&mut pending, 5, 2), waiter(&mut pending, 9, 2));
         pending.skip_to(7);

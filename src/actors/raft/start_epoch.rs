@@ -5,7 +5,7 @@ use actix::Message;
 use crate::raft::{ClusterId, Configuration, Index, Term};
 use crate::store::{Operation, Store};
 
-/// Begin an epoch with this state, as its only voter. Only for a peer that is in no cluster.
+/// Begin an epoch with this state. The receiving peer becomes the only voter, and must not be in a cluster yet.
 #[derive(Message, Debug)]
 #[rtype(result = "()")]
 pub struct StartEpoch {
@@ -19,6 +19,6 @@ pub struct StartEpoch {
     pub index: Index,
     /// The epoch's terms are higher than this one.
     pub term: Term,
-    /// The record of the restore.
+    /// The writes that store a description of this restore in the new epoch's state.
     pub record: Vec<Operation>,
 }

@@ -1,8 +1,9 @@
-//! [`StateQuota`] decides whether a write still fits. Every member holds the whole state in memory, so the smallest
-//! quota of a member applies.
+//! [`StateQuota`] decides whether a write still fits into the cluster's state. Every member holds the whole state in
+//! memory, so the member with the smallest quota sets the limit.
 //!
 //! The leader checks a write before it is replicated. Writes that are waiting for replication at that moment are not
-//! counted. They total at most 16 MiB (`raft::Config::uncommitted_bytes_max`), which the default quota allows for.
+//! counted. Such writes total at most 16 MiB (`raft::Config::uncommitted_bytes_max`), and the default quota leaves
+//! enough memory for them.
 //! `leader/state_alarm.rs` writes the log lines and Events.
 
 use std::collections::BTreeMap;
@@ -24,26 +25,28 @@ use pressure::{MemoryMonitor, MemoryPressure};
 
 mod pressure;
 
-/// By default, the state may take 1/12 of a machine's memory. With a state of nothing but pods, a leader takes 7.8
-/// times the bytes that are counted: it holds each pod a second time, decoded, and one encoded copy of the state while
-/// it sends a snapshot. That is two thirds of the memory. `tests/cache_memory.rs` prints the factors.
+/// By default, the state may take 1/12 of a machine's memory. If the state consists only of pods, a leader needs 7.8
+/// times the size of the state, which is then two thirds of the memory. The leader needs that much because it also keeps
+/// a decoded copy of each pod, and an encoded copy of the state while it sends a snapshot. `tests/cache_memory.rs`
+/// prints the measured factors.
 const MEMORY_DIVISOR: u64 = 12;
 /// The largest default quota, in bytes. It is etcd's default. Larger states have not been tested.
 const DEFAULT_BYTES_MAX: u64 = 2 << 30;
-/// The smallest quota, in bytes. Even under load, less than this is in flight.
+/// The smallest allowed quota, in bytes. Even under load, the uncommitted writes are smaller than this.
 pub const QUOTA_BYTES_MIN: u64 = 16 << 20;
 
-/// Writes that keep the cluster running may exceed the quota by 1/16.
+/// Writes that keep the cluster running may exceed the quota by 1/16. This extra space is called the reserve.
 const RESERVE_DIVISOR: u64 = 16;
-/// The maximum growth of the state from one such write, in bytes. The status of a pod with ten containers has 4 KiB.
+/// A write may use the reserve only if it adds at most this many bytes. The status of a pod with ten containers has
+/// 4 KiB.
 const UPKEEP_BYTES_MAX: i64 = 8 << 10;
 /// The key prefixes of Nodes and their leases. If these cannot be written, the cluster considers its machines lost.
 const VITAL_PREFIXES: [&str; 2] = ["nodes/", "leases.coordination.k8s.io/"];
 
 const EVENTS_PREFIX: &str = "events/";
-/// The namespace that Events about a full state refer to. The names of these Events start with it.
+/// Events that warn about a full state are attached to this Namespace object, so their names start with this name.
 pub(crate) const ALARM_NAMESPACE: &str = "kube-system";
-/// The quota of a node that was started without one, from the bytes of memory that its process may use.
+/// The quota of a node that was started without `--state-quota`. `memory_bytes` is the process's memory limit.
 pub fn default_quota(memory_bytes: u64) -> u64 {
     (memory_bytes / MEMORY_DIVISOR).clamp(QUOTA_BYTES_MIN, DEFAULT_BYTES_MAX)
 }
@@ -56,7 +59,7 @@ pub(crate) struct SmallestQuota {
 }
 
 impl SmallestQuota {
-    /// The smallest of the members that have a quota; `None` if none has.
+    /// Finds the member with the smallest quota; `None` if no member has a quota.
     pub(crate) fn of(contacts: &BTreeMap<PeerId, Bytes>) -> Option<Self> {
         let contacts = contacts.values().filter_map(|c| Contact::decode(c).ok());
         let quotas = contacts.filter(|contact| contact.state_quota > 0);
@@ -68,8 +71,8 @@ impl SmallestQuota {
     }
 }
 
-/// Returns the error to log when a node starts to receive a snapshot of `bytes` that exceeds its quota. It is logged at
-/// once, because the kernel may soon kill the process.
+/// Returns the error to log when a node starts to receive a snapshot that exceeds the node's quota. `bytes` is the size
+/// of the snapshot. The error is logged at the start of the transfer, because the kernel may soon kill the process.
 pub(super) fn quota_error(id: PeerId, configuration: &Configuration, bytes: u64) -> Option<String> {
     let own = Contact::decode(configuration.contacts.get(&id)?).ok()?;
     let quota = own.state_quota;
@@ -174,13 +177,14 @@ impl StateQuota {
 /// The priority of a write when the state is full, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Priority {
-    /// The cluster can do without it.
+    /// The cluster keeps running without the write. The write may not use the reserve.
     Optional,
-    /// Pods and controllers need it: statuses, and the Event that the state is full. It may use half of the reserve.
+    /// Pods and controllers need the write. Examples are status updates, and the Event that warns about a full state.
+    /// The write may use half of the reserve.
     Upkeep,
-    /// Nodes need it to count as alive. It may use all of the reserve.
+    /// Nodes need the write to count as alive. The write may use all of the reserve.
     Vital,
-    /// It frees space, now or later.
+    /// The write frees space, now or later. It is always accepted.
     Removal,
 }
 
@@ -197,7 +201,7 @@ fn priority(view: &View, operation: &Operation) -> Priority {
     } else if growth > UPKEEP_BYTES_MAX {
         Priority::Optional
     } else if key == REVOKED || before.is_some_and(|before| starts_deletion(&before.value)) {
-        // A worker that has filled the state must not prevent the operator from revoking it.
+        // A worker that has filled the state must not be able to block its own revocation.
         Priority::Removal
     } else if VITAL_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
         Priority::Vital

@@ -1,8 +1,9 @@
 //! [`Peers`] sends Raft envelopes to other peers. It has one outgoing connection per peer, and dials when there is
 //! something to send.
 //!
-//! Envelopes may be lost, so nothing is queued beyond the connection's own bounded buffer. If a connection is refused
-//! or reset, the Raft peer is informed that the remote process is gone. A timeout does not prove that.
+//! Raft tolerates lost envelopes, so nothing is queued beyond the connection's own bounded buffer. If a connection is
+//! refused or reset, this actor reports to the local Raft peer that the remote process is gone. A timeout is not
+//! reported, because the remote process may still be running.
 
 mod commit_notices;
 
@@ -22,27 +23,28 @@ use crate::env::network::Network;
 use crate::raft::{Envelope, PeerId};
 use commit_notices::{NOTICE_DELAY_MS, Notices};
 
-/// Longest pause between two attempts to dial. After a partition has healed, a peer must hear its leader soon.
+/// The longest delay between two attempts to dial. It is short, so that a leader reaches its peers soon after a network
+/// partition ends.
 const DIAL_DELAY_MS_MAX: u64 = 400;
 
 /// A connection to one peer.
 struct Link {
     address: String,
-    /// Distinguishes messages of this link from late ones of an earlier link to the same peer.
+    /// The number of this link. It is used to ignore late messages from an earlier link to the same peer.
     attempt: u64,
     state: State,
     backoff: Backoff,
 }
 
 enum State {
-    /// Dialling. `latest` is sent as soon as that succeeds; older envelopes are lost.
+    /// Dialling. The envelopes in `latest` are sent as soon as the connection is open. Older envelopes are dropped.
     Connecting {
         latest: Vec<Envelope>,
     },
     Open(Outbox<FromDialler>),
     /// Pausing before the next attempt to dial.
     BackingOff,
-    /// Not connected; the next envelope dials.
+    /// Not connected. The actor dials when it has the next envelope to send.
     Idle,
 }
 
@@ -54,8 +56,8 @@ pub struct Peers {
     gone: Recipient<PeerGone>,
     links: BTreeMap<PeerId, Link>,
     attempts: u64,
-    /// Delayed commit notices. While there are any, a timer is set to send them. There is at most one timer, and it is
-    /// not cancelled when its notices become unnecessary, because otherwise every write would set a new one.
+    /// Delayed messages that only carry a new commit index. While there are such notices, one timer is set to send them.
+    /// The timer is not cancelled when the notices become unnecessary. Otherwise every write would set a new timer.
     notices: Notices,
     is_notice_timer_set: bool,
 }
@@ -165,7 +167,8 @@ impl Peers {
         }
     }
 
-    /// Returns the link to a peer. The contact is decoded only once, because it never changes for an incarnation.
+    /// Returns the link to a peer, and creates the link if needed. The contact is decoded only for a new link, because
+    /// the contact of a peer id never changes.
     fn link_to(&mut self, peer: PeerId, contact: &[u8]) -> Result<&mut Link, serde_json::Error> {
         match self.links.entry(peer) {
             Entry::Occupied(link) => Ok(link.into_mut()),
@@ -264,7 +267,7 @@ fn transmit(peer: PeerId, outbox: &Outbox<FromDialler>, envelopes: Vec<Envelope>
         (Err(error @ SendError::TooLarge { .. }), _) => {
             tracing::error!(%peer, %error, "an entry is too large to be replicated");
         }
-        // The buffer is full or closed. The envelopes are lost, as a network may lose them, and Raft sends again.
+        // The envelopes were sent, or the buffer is full or closed. Dropping envelopes is safe, because Raft resends them.
         _ => {}
     }
 }
@@ -320,7 +323,7 @@ mod tests {
     use crate::env::frames;
     use crate::raft::{ClusterId, Entry, Message, Payload};
 
-    /// Fits into a frame alone, but not together with another.
+    /// An envelope of this size fits into a frame, but two such envelopes do not.
     const LARGE_BYTES: usize = 5 << 20;
 
     fn envelope(bytes: usize) -> Envelope {
@@ -346,7 +349,7 @@ mod tests {
     }
 
     #[actix::test]
-    async fn large_messages_go_one_by_one() {
+    async fn envelopes_that_do_not_fit_into_one_frame_are_sent_separately() {
         let network = Wires::default().network();
         let mut listener = network.listen("[::1]:1").await.unwrap();
         let stream = network.connect("[::1]:1").await.unwrap();
@@ -400,8 +403,8 @@ mod tests {
         let append = envelope(1);
         send(append.clone());
         let stream = listener.accept().await.unwrap().0;
-        let mut greeted = greet(stream).await.unwrap();
-        let mut next = async || match greeted.inbox.next().await {
+        let mut connection = greet(stream).await.unwrap();
+        let mut next = async || match connection.inbox.next().await {
             Some(Ok(FromDialler::Raft(envelopes))) => envelopes,
             other => panic!("{other:?}"),
         };

@@ -1,14 +1,16 @@
-//! Recovery without an operator (`--auto-recover`): the node whose log wins carries out the usual plan, once all
-//! missing members are proven dead.
+//! Recovery without an operator (`--auto-recover`). Once all missing members are proven dead, the survivor with the most
+//! up-to-date log (the winner) carries out the same plan that an operator would confirm.
 //!
-//! No operator confirms the plan, so it is not enough that the members known to this node are dead. Before they died,
-//! they may have admitted other nodes while this survivor was cut off. So every node in the survivor's state or in the
-//! archive's node list must either report that it has no leader, or be proven dead too. If two recoveries compete, the
-//! claim in the archive decides. One gap remains: nodes that registered after the survivor was cut off, if no node list
-//! with them could be written.
+//! No operator checks the plan, so it is not enough that the members known to this node are dead. Before those members
+//! died, they may have admitted other nodes while this node was cut off. So this node checks every node in its own state
+//! and in the archive's node list. Each of these nodes must report that it has no leader, or must be proven dead. If two
+//! recoveries compete, the first one to claim the epoch in the archive wins.
 //!
-//! If a proof is missing, the check is repeated later. Only the survivor with the winning log acts, so that survivors
-//! do not compete for promises.
+//! One risk remains. A node is not checked if it registered after this node was cut off, and the leader could not write
+//! a new node list to the archive afterwards.
+//!
+//! If a proof is missing, the check is repeated later. Only the winner acts, so that survivors do not compete for
+//! promises.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,16 +31,16 @@ use crate::actors::raft::peer::recovery::GetRaftSummary;
 use crate::raft::RecoveryRefused;
 use crate::resource::Status;
 
-/// How often this node checks whether it hears a leader.
+/// How often this node checks whether it is in contact with a leader.
 const CHECK_INTERVAL_MS: u64 = 2_000;
-/// After this long without a leader a majority may be gone: many elections would have succeeded in this time.
+/// After this long without a leader, the majority may be lost. With a majority, an election would have succeeded long ago.
 const LEADERLESS_TIMEOUT_MS: u64 = 10_000;
 
 /// The state of automatic recovery.
 #[derive(Default)]
 pub(super) struct AutoRecovery {
-    /// Since when this node has had no contact with a leader, if it holds a replica.
-    since: Option<Instant>,
+    /// When this node lost contact with a leader. `None` if the node has a leader, or has no replica.
+    leaderless_since: Option<Instant>,
     /// Whether an attempt is under way.
     is_running: bool,
     /// Why the last attempt did nothing.
@@ -83,17 +85,17 @@ impl Handler<LeaderCheck> for RecoveryCoordinator {
 
     fn handle(&mut self, LeaderCheck { leaderless }: LeaderCheck, ctx: &mut Self::Context) {
         if !leaderless {
-            self.auto.since = None;
+            self.auto.leaderless_since = None;
             return;
         }
-        let since = *self.auto.since.get_or_insert_with(Instant::now);
+        let since = *self.auto.leaderless_since.get_or_insert_with(Instant::now);
         let is_too_early = since.elapsed() < Duration::from_millis(LEADERLESS_TIMEOUT_MS);
         if is_too_early || std::mem::replace(&mut self.auto.is_running, true) {
             return;
         }
         let (own_name, me) = (self.deps.contact.name.clone(), ctx.address());
         actix::spawn(async move {
-            let result = recover_if_proven(&me, &own_name).await;
+            let result = try_auto_recovery(&me, &own_name).await;
             me.do_send(AttemptEnded(result));
         });
     }
@@ -139,7 +141,8 @@ impl Dependencies {
         Ok(known_nodes)
     }
 
-    /// Fails unless each of these unreachable nodes is proven dead, by another process in its place or by the cloud.
+    /// Fails unless each node in `silent` is proven dead. A node is proven dead if another process answers in its place,
+    /// or if the cloud reports its machine as gone.
     pub(super) async fn ensure_dead(
         &self,
         mut silent: BTreeMap<String, Listed>,
@@ -162,8 +165,8 @@ impl Dependencies {
     }
 }
 
-/// Does what an operator would do, without declaring any node dead, and confirms every plan in which this node wins.
-async fn recover_if_proven(
+/// Requests a recovery plan without declaring any node dead. Confirms the plan if this node is the winner.
+async fn try_auto_recovery(
     recoverer: &Addr<RecoveryCoordinator>,
     own_name: &str,
 ) -> Result<(), String> {

@@ -23,15 +23,15 @@ use crate::store::{Record, View};
 const WRITER: Writer = Writer {
     user: "system:kagero:registry",
 };
-/// The key prefix of these ConfigMaps. The hash of the image's name follows.
+/// The key prefix of the ConfigMaps that store image names. The rest of the key is the hash of the image's name.
 pub(super) const PREFIX: &str = "configmaps/kube-system/kagero-image-";
 const LABEL: &str = "kagero.dev/pushed-image";
-/// The maximum number of image names in a cluster. Each blob lookup scans all of them, on the thread that Raft uses.
+/// The maximum number of image names in a cluster. Each blob lookup scans all names, on the thread that also runs Raft.
 const NAMES_MAX: usize = 2_000;
-/// The maximum number of attempts to write a name that other pushes write at the same time. After the first attempt the
-/// name exists, so the second almost always succeeds.
+/// The maximum number of attempts to store an image name. An attempt fails if another push writes the same name at the
+/// same time. After the first attempt the ConfigMap exists, so the second attempt almost always succeeds.
 const NAME_ATTEMPTS_MAX: usize = 5;
-/// The maximum number of nodes to ask for a blob. Each unreachable node costs a second.
+/// The maximum number of nodes to ask for a blob. Each unreachable node adds a delay of one second.
 const HOLDERS_MAX: usize = 12;
 
 /// Serves the image names and the blobs that this node has.
@@ -120,8 +120,8 @@ impl ImageDesk {
         Ok(image.digest.clone())
     }
 
-    /// The nodes that may have a blob: the voters, which copy all blobs; the nodes that the blob was pushed to; and the
-    /// other members, which may have been voters.
+    /// The addresses of the nodes that may have a blob. The voters come first, because they copy all blobs. Next are the
+    /// nodes that the blob was pushed to. Last are the other members, which may have been voters earlier.
     fn holders(&self, view: &View, digest: &Digest) -> Result<Vec<String>, Status> {
         let finder = memmem::Finder::new(digest.as_str());
         let records = view.range(PREFIX).map(|(_, record)| record);

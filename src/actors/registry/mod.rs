@@ -1,9 +1,10 @@
 //! [`Registry`] stores images that are pushed to one node, so that all nodes can pull them (`--registry-port`).
 //! `http/registry.rs` serves the HTTP API for Docker.
 //!
-//! Image names are in the cluster's state (`desk`). Blobs are on the disk of the node that received the push, and the
-//! voters copy them (`upkeep`). A push completes when there is a copy. Other nodes stream blobs through without storing
-//! them. A worker cannot push and is never asked for blobs, because an attacker may control it.
+//! Image names are in the cluster's state (module `desk`). Blobs are on the disk of the node that received the push, and
+//! the voters copy the blobs (module `upkeep`). A push completes when a second node has a copy. Other nodes stream blobs
+//! to their clients without storing the blobs. A worker cannot push and is never asked for blobs, because an attacker
+//! may control a worker.
 
 pub mod desk;
 mod upkeep;
@@ -33,7 +34,7 @@ use crate::resource::Status;
 
 /// The largest manifest, in bytes, as in other registries.
 pub const MANIFEST_BYTES_MAX: usize = 4 << 20;
-/// The maximum number of blobs of one image name: a dozen platforms with 80 layers each.
+/// The maximum number of blobs of one image name. This is enough for a dozen platforms with 80 layers each.
 const BLOBS_MAX: usize = 1_000;
 /// The number of pieces of a blob that are requested in parallel.
 const PARALLEL_READS_MAX: usize = 4;
@@ -55,7 +56,7 @@ pub struct Registry {
     pub blobs: Blobs,
     /// Handles the requests that this node can answer locally.
     pub desk: ImageDesk,
-    /// Sends requests to other nodes. It is used for nothing else, so no API write waits behind a layer.
+    /// Sends requests to other nodes. The registry has its own client, so that API writes never wait behind image layers.
     pub rpc_client: Addr<RpcClient>,
     /// Finds the addresses of members.
     pub replicas: Recipient<FindReplicas>,
@@ -74,7 +75,7 @@ impl Registry {
         }
     }
 
-    /// The size and the content of a blob, from this node's disk or another's.
+    /// The size and the content of a blob, from the disk of this node or of another node.
     pub async fn open(self: &Rc<Self>, digest: &Digest) -> Result<(u64, Pieces), Status> {
         if let Ok(opened) = self.open_at(None, digest).await {
             return Ok(opened);
@@ -87,11 +88,11 @@ impl Registry {
             for holder in &holders {
                 match self.open_at(Some(holder.clone()), digest).await {
                     Ok(opened) => return Ok(opened),
-                    Err(error) => tracing::debug!(%digest, %error, "a node does not give a blob"),
+                    Err(error) => tracing::debug!(%digest, %error, "cannot get a blob from a node"),
                 }
             }
-            // A node without a replica does not know which nodes were revoked, so it serves no worker. If such a node
-            // received the push, a worker must wait until a voter has a copy.
+            // A node without a replica does not know which workers were revoked, so that node refuses all workers. If the
+            // image was pushed to such a node, a worker must wait until a voter has a copy.
             if !self.is_worker || self.clock.now() >= deadline {
                 break;
             }
@@ -111,7 +112,8 @@ impl Registry {
         Ok(pieces.try_collect::<Vec<_>>().await?.concat())
     }
 
-    /// Returns the size of a blob on this node's disk, and keeps the blob long enough for a push that relies on it.
+    /// Returns the size of a blob on this node's disk. Also resets the blob's age, so that garbage collection does not
+    /// remove the blob during a push that needs it.
     pub async fn renew(&self, digest: &Digest) -> Result<u64, Status> {
         let (digest, now) = (digest.clone(), self.clock.wall().into());
         with_blobs(&self.blobs, move |blobs| blobs.renew(&digest, now)).await
@@ -124,8 +126,8 @@ impl Registry {
         Ok(upload)
     }
 
-    /// Appends to an upload and returns its size. With a digest, the upload is completed as that blob. On error the
-    /// upload is removed.
+    /// Appends to an upload, and returns the upload's new size. If `digest` is set, the upload is finished and becomes the
+    /// blob with that digest. On error, the upload is removed.
     pub async fn append(
         &self,
         upload: u64,
@@ -146,7 +148,7 @@ impl Registry {
         };
         let written = written.await;
         if written.is_err() {
-            // If this fails too, `upkeep` removes it.
+            // If this fails too, the garbage collection in `upkeep` removes the upload later.
             let _ = self.cancel_upload(upload).await;
         }
         written
@@ -165,13 +167,13 @@ impl Registry {
             .map(drop)
     }
 
-    /// Points an image name at a manifest for all nodes. All blobs that the manifest refers to must be on this node.
-    /// Returns when the image would survive the loss of this node.
-    pub async fn name(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
+    /// Makes the name `image` refer to a manifest, in the whole cluster. All blobs that the manifest refers to must be on
+    /// this node. Returns only when the blobs have been copied, so that the image would survive the loss of this node.
+    pub async fn publish_image(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
         let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread.pop() {
-            let named = referenced_digests(&image, &self.manifest(&next).await?);
-            let (manifests, others) = named.map_err(|error| invalid(&error))?;
+            let references = referenced_digests(&image, &self.manifest(&next).await?);
+            let (manifests, others) = references.map_err(|error| invalid(&error))?;
             unread.extend(
                 manifests
                     .into_iter()
@@ -253,7 +255,7 @@ impl Registry {
         Err(failure)
     }
 
-    /// Asks the node at an address, or this one.
+    /// Sends a call to the node at `address`. If `address` is `None`, this node handles the call itself.
     async fn ask(&self, address: Option<String>, call: ImageCall) -> Result<ImageAnswer, Status> {
         let Some(address) = address else {
             return self.desk.answer(call).await;

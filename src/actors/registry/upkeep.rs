@@ -21,9 +21,10 @@ use crate::store::View;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time until a copy that has failed is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// Time between two removals. A blob without a name stays at least as long, because its push may not have ended.
+/// The time between two garbage collections. A blob that no image name refers to is kept at least this long, because the
+/// blob's push may still be running.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
-/// How long a push waits for copies: enough for some gigabytes, and for a [`RETRY_DELAY`].
+/// How long a push waits for copies. The time is enough to copy some gigabytes, and for one retry after [`RETRY_DELAY`].
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Registry {
@@ -37,7 +38,7 @@ impl Registry {
         let copied = async {
             for blob in blobs {
                 let size = self.renew(blob).await?;
-                while let Err(error) = self.find_copy(blob, size).await {
+                while let Err(error) = self.check_copy_exists(blob, size).await {
                     reason = error;
                     sleep(COPY_POLL_INTERVAL).await;
                 }
@@ -56,8 +57,9 @@ impl Registry {
         })
     }
 
-    /// Succeeds if another node has the blob, or if no node will ever copy it. Otherwise returns the last node's error.
-    async fn find_copy(&self, blob: &Digest, size: u64) -> Result<(), String> {
+    /// Succeeds if another node has the blob, or if there is no other voter that could copy the blob. Otherwise returns
+    /// the error of the last node that answered.
+    async fn check_copy_exists(&self, blob: &Digest, size: u64) -> Result<(), String> {
         let other_voters = self.desk.known.borrow().as_ref().map(|known| {
             let soft_state = &known.soft_state;
             let others = soft_state
@@ -76,7 +78,7 @@ impl Registry {
                 .collect(),
             None => self.replicas.send(FindReplicas).await.unwrap_or_default(),
         };
-        // A read at the end of the blob returns no content.
+        // Read at the end of the blob. This shows that the blob exists, without transferring any content.
         let ask = |address| Box::pin(self.ask(Some(address), ImageCall::Read(blob.clone(), size)));
         if addresses.is_empty() {
             return Err("this node knows no voter's address".to_owned());
@@ -85,7 +87,7 @@ impl Registry {
         found.map(drop).map_err(|status| status.message)
     }
 
-    /// Copies the blobs of all images while this node votes. Never returns.
+    /// Copies the blobs of all images to this node, while this node is a voter. Never returns.
     pub async fn run_replication(self: Rc<Self>) {
         let (mut last_revision, mut retry_at) = (None, None);
         loop {

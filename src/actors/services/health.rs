@@ -1,5 +1,6 @@
-//! [`HealthChecks`] serves a Service's `healthCheckNodePort`, where external load balancers check whether this machine
-//! has pods of the Service. With `externalTrafficPolicy: Local`, only such machines may get its connections.
+//! [`HealthChecks`] serves a Service's `healthCheckNodePort`. External load balancers use this port to check whether this
+//! machine has pods of the Service. With `externalTrafficPolicy: Local`, a load balancer may send the Service's
+//! connections only to machines that have such pods.
 //!
 //! The port is open to any client, so slow clients must not block others.
 
@@ -17,13 +18,14 @@ use crate::env::crowd::ConnectionLimiter;
 use crate::env::network::{BoxStream, Listener, Network};
 use crate::resource::ObjectKey;
 
-/// The maximum number of concurrent clients per port. A further client replaces one of them. Load balancers check only
-/// a few times a minute.
+/// The maximum number of concurrent clients per port. At this limit, a new connection evicts an existing connection. The
+/// limit is high enough, because load balancers check only a few times a minute.
 const CLIENTS_MAX: usize = 64;
 const CLIENT_TIMEOUT_SECONDS: u64 = 5;
-/// Largest request, bytes. Load balancers send a line and a few headers.
+/// The maximum size of a request, in bytes. Load balancers send only a request line and a few headers.
 const REQUEST_BYTES_MAX: usize = 4 << 10;
-/// Delay before a taken port is tried again. If several nodes share a machine, one of them has it.
+/// The delay before listening is tried again on a port that is in use. If several nodes share a machine, only one node
+/// can listen on the port.
 const LISTEN_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The ports that are open.
@@ -46,7 +48,8 @@ impl HealthChecks {
         }
     }
 
-    /// Sets a Service's port, and how many ready pods this machine has; `None` closes it.
+    /// Sets a Service's health check port, and the number of the Service's ready pods on this machine. `None` closes the
+    /// port.
     pub(super) fn set(&mut self, service: &ObjectKey, wanted: Option<(SocketAddr, usize)>) {
         let Some((port, pods)) = wanted else {
             self.open.remove(service);
@@ -100,10 +103,10 @@ async fn accept(
     service: &ObjectKey,
     pods: &watch::Receiver<usize>,
 ) {
-    let crowd = ConnectionLimiter::new(CLIENTS_MAX);
+    let limiter = ConnectionLimiter::new(CLIENTS_MAX);
     while let Ok((stream, from)) = listener.accept().await {
         let answer = answer(service, *pods.borrow());
-        tokio::task::spawn_local(crowd.admit(from.address.ip(), async move {
+        tokio::task::spawn_local(limiter.admit(from.address.ip(), async move {
             let time_limit = Duration::from_secs(CLIENT_TIMEOUT_SECONDS);
             // An error only means that the client left early.
             let _ = timeout(time_limit, respond(stream, &answer)).await;
@@ -111,7 +114,7 @@ async fn accept(
     }
 }
 
-/// The same answer as kube-proxy's.
+/// Builds the HTTP response, in the same format as kube-proxy.
 fn answer(service: &ObjectKey, pods: usize) -> String {
     let code = match pods {
         0 => "503 Service Unavailable",
@@ -144,7 +147,7 @@ mod tests {
     use super::*;
     use crate::env::tcp::Tcp;
 
-    async fn ask(port: u16) -> std::io::Result<String> {
+    async fn get_health(port: u16) -> std::io::Result<String> {
         let mut stream = Tcp.connect(&format!("127.0.0.1:{port}")).await?;
         stream
             .write_all(b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\n")
@@ -164,7 +167,7 @@ mod tests {
         for (pods, code) in [(2, "200"), (0, "503")] {
             checks.set(&service, Some((([0, 0, 0, 0], port).into(), pods)));
             let answer = loop {
-                match ask(port).await {
+                match get_health(port).await {
                     Ok(answer) => break answer,
                     Err(_) => tokio::task::yield_now().await,
                 }
@@ -176,6 +179,6 @@ mod tests {
             );
         }
         checks.set(&service, None);
-        while ask(port).await.is_ok() {}
+        while get_health(port).await.is_ok() {}
     }
 }

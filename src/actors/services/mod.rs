@@ -1,8 +1,11 @@
-//! [`ServiceProxy`] runs on each node and programs Services and their DNS names, from the node's own copy of the state.
+//! [`ServiceProxy`] runs on each node, and sets up the routes and DNS names of Services from the node's own copy of the
+//! state.
 //!
-//! The leader sends no commands for this, and a node without a leader keeps its current rules. `routes` computes the
-//! routes of one Service, `table` computes the differences, and [`DataPlane`] applies them. The proxy is a task and not
-//! an actor, because it does one thing at a time. All changes that arrive meanwhile are handled together.
+//! The leader sends no commands to the proxy, and a node without a leader keeps its current rules. The module `routes`
+//! computes the routes of one Service, the module `table` computes what has changed, and [`DataPlane`] applies the changes.
+//!
+//! The proxy is a task and not an actor, because it does one thing at a time. All changes that arrive while the proxy is
+//! busy are handled together afterwards.
 
 mod health;
 mod routes;
@@ -36,11 +39,11 @@ use crate::resource::ObjectKey;
 use crate::resource::cache::ingresses::serves;
 use crate::resource::cache::nodes::address_of;
 
-/// The amount of work after which the task yields to other tasks on the node's thread. One unit is a Service, or a
-/// hundred of its endpoints, counted once per port.
+/// The number of work units after which the task yields to other tasks on the node's thread. Each Service is one unit.
+/// Every hundred endpoints are one more unit. An endpoint counts once for each port of its Service.
 const WORK_UNITS_MAX: usize = 100;
 const ENDPOINTS_PER_UNIT: usize = 100;
-const ZONE: &str = "topology.kubernetes.io/zone";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// What the task needs.
 pub struct Dependencies {
@@ -70,7 +73,7 @@ pub struct ServiceProxy {
     nodes: Objects<Node>,
     /// The cached result of [`reserved`] for each node. Computing it for all nodes on every change would be slow.
     reserved: BTreeMap<ObjectKey, Vec<(IpAddr, u16)>>,
-    slices_of: SliceIndex,
+    slice_index: SliceIndex,
     location: NodeLocation,
     table: ServiceTable,
     links: ServiceLinks,
@@ -87,7 +90,7 @@ impl ServiceProxy {
             slices: Objects::new("endpointslices.discovery.k8s.io"),
             nodes: Objects::new("nodes"),
             reserved: BTreeMap::new(),
-            slices_of: SliceIndex::default(),
+            slice_index: SliceIndex::default(),
             location: NodeLocation::default(),
             table: ServiceTable::default(),
             links: ServiceLinks::default(),
@@ -126,7 +129,7 @@ impl ServiceProxy {
         for slice in self.slices.update_yielding(news).await {
             let found = self.slices.get(&slice);
             let service = found.and_then(|found| found.service());
-            affected.extend(self.slices_of.assign(&slice, service));
+            affected.extend(self.slice_index.assign(&slice, service));
         }
         let nodes = self.nodes.update(news);
         if !nodes.is_empty() {
@@ -142,9 +145,9 @@ impl ServiceProxy {
                 tokio::task::yield_now().await;
             }
             let service = self.services.get(&key);
-            let link = service.and_then(|service| link(service));
-            have_links_changed |= self.links.set(&key, link);
-            let slices = self.slices_of.of(&key);
+            let service_link = service.and_then(|service| service_link(service));
+            have_links_changed |= self.links.set(&key, service_link);
+            let slices = self.slice_index.of(&key);
             let slices: Vec<_> = slices
                 .filter_map(|slice| self.slices.get(slice).map(|slice| &**slice))
                 .collect();
@@ -172,8 +175,8 @@ impl ServiceProxy {
         changes
     }
 
-    /// Updates the addresses that Services may not take, and this node's own location, after these nodes have changed.
-    /// Returns the Services that this concerns.
+    /// Updates the addresses that Services may not use, and this node's own location, after `nodes` have changed. Returns
+    /// the Services whose routes must be computed again.
     fn update_location(&mut self, nodes: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
         for key in nodes {
             match self.nodes.get(&key) {
@@ -188,8 +191,8 @@ impl ServiceProxy {
         let has_moved =
             location.nodes != self.location.nodes || location.zone != self.location.zone;
         self.location = location;
-        // Each node that joins reserves more addresses, but that matters only to Services that ask for outside
-        // addresses.
+        // Each new node reserves more addresses. The reserved addresses only affect Services that have addresses outside
+        // the cluster, such as a load balancer's address.
         let is_affected =
             |service: &Service| has_moved || outside_addresses(service).next().is_some();
         let services = self.services.iter();
@@ -203,7 +206,7 @@ impl ServiceProxy {
         let labels = own.and_then(|node| node.metadata.labels.as_ref());
         NodeLocation {
             nodes: neighbours(&self.nodes, &self.deps.node),
-            zone: labels.and_then(|labels| labels.get(ZONE)).cloned(),
+            zone: labels.and_then(|labels| labels.get(ZONE_LABEL)).cloned(),
             reserved: self.reserved.values().flatten().copied().collect(),
         }
     }
@@ -241,9 +244,9 @@ impl ServiceProxy {
     }
 }
 
-/// The addresses and ports of a node that no Service may take: the peer and API ports, the login port, the ports of the
-/// pod network, and the Ingress ports while the node serves Ingresses. Otherwise any user who may write a Service of
-/// type `LoadBalancer` could take these ports on all nodes and break the cluster.
+/// The addresses and ports of a node that no Service may use: the peer and API ports, the SSH port, the ports of the pod
+/// network, and the Ingress ports while the node serves Ingresses. Without this list, any user who may write a Service of
+/// type `LoadBalancer` could take over these ports on all nodes and break the cluster.
 fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
     const SSH: u16 = 22;
     const HTTP: [u16; 2] = [80, 443];
@@ -266,7 +269,7 @@ fn reserved(node: &Node) -> Vec<(IpAddr, u16)> {
 }
 
 /// The data for a Service's environment variables in containers; `None` if the Service has no address.
-fn link(service: &Service) -> Option<ServiceLink> {
+fn service_link(service: &Service) -> Option<ServiceLink> {
     let address = service.spec.cluster_ip.clone();
     let port = |port: &ServicePort| LinkedPort {
         name: port.name.clone().unwrap_or_default(),

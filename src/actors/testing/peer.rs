@@ -64,7 +64,7 @@ pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
     let listeners = ProgressListeners {
         send: sink.clone().recipient(),
         published: sink.recipient(),
-        leader_team: Vec::new(),
+        leader_listeners: Vec::new(),
     };
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_seed(1));
     let metrics = RaftMetrics::new(&Registry::new()).unwrap();

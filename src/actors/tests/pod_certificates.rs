@@ -7,7 +7,7 @@ use super::workers::{
     PODS, ask, member_and_worker, secret, wait_for_worker_node, worker, worker_process,
 };
 use crate::actors::protocol::wire::Call;
-use crate::actors::protocol::workers::{PodCertificateWish, PodName};
+use crate::actors::protocol::workers::{PodCertificateCall, PodName};
 use crate::actors::testing::host::retry_until_ok;
 use crate::actors::testing::network::Wires;
 use crate::cli::client::{Client, Patch};
@@ -156,7 +156,7 @@ async fn a_worker_cannot_ask_for_the_certificate_of_another_nodes_pod() {
         ("its own pod", worker(), &pods[0], id, &stub[..], 0),
     ] {
         let (pod, stub) = (pod.clone(), stub.to_vec().into());
-        let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }));
+        let call = Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }));
         let answer = ask(&*wires.network_as(speaker, &secret()), call).await;
         assert_eq!(
             answer.map_or_else(|status| status.code, |_| 0),

@@ -18,7 +18,7 @@ use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
-use crate::actors::protocol::workers::{CertificateRequest, PodCertificateWish, PodName};
+use crate::actors::protocol::workers::{CertificateRequest, PodCertificateCall, PodName};
 use crate::actors::testing::host::{
     Host, contact, env, eventually, options, peer_address, retry_until_ok,
 };
@@ -142,7 +142,7 @@ fn variant(value: &impl serde::Serialize) -> String {
 
 fn certificate_of(pod: PodName) -> Call {
     let (source, stub) = (0, bytes::Bytes::new());
-    Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }))
+    Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }))
 }
 
 /// Every call, and what a worker gets for it: 0 for an answer, or an error's code.

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::actors::api::leader_only::LeaderOnly;
-use crate::actors::protocol::dial::{Greeted, greet};
+use crate::actors::protocol::dial::{AcceptedConnection, greet};
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity};
 use crate::actors::raft::peer::{SoftState, StartRaft};
 use crate::actors::testing::host::{contact, env, peer_address};
@@ -177,7 +177,7 @@ async fn an_unconfirmed_leader_does_not_answer_from_its_own_state() {
 }
 
 /// Accepts a node's connection, and returns the first call on it.
-async fn accept_call(leader: &mut Box<dyn Listener>) -> (Greeted, u64, Call) {
+async fn accept_call(leader: &mut Box<dyn Listener>) -> (AcceptedConnection, u64, Call) {
     let stream = leader.accept().await.unwrap().0;
     let mut node = greet(stream).await.unwrap();
     match node.inbox.next().await {

@@ -6,7 +6,7 @@ use prometheus::Registry;
 use super::frames::FRAMES_BETWEEN_POLLS;
 use super::*;
 use crate::actors::leader::controllers::ControllerHost;
-use crate::actors::protocol::dial::{Greeted, greet};
+use crate::actors::protocol::dial::{AcceptedConnection, greet};
 use crate::actors::protocol::node_messages::NodeDescription;
 use crate::actors::protocol::wire::{FromDialler, FromListener};
 use crate::actors::test_leader::Handle;
@@ -85,12 +85,12 @@ async fn session_with(leader: &Handle, target: Target) -> (Addr<NodeSession>, Bo
     (NodeSession::new(target, actors).start(), listener)
 }
 
-async fn accept(listener: &mut Box<dyn Listener>) -> Greeted {
+async fn accept(listener: &mut Box<dyn Listener>) -> AcceptedConnection {
     greet(listener.accept().await.unwrap().0).await.unwrap()
 }
 
 /// The next message that is not a poll.
-async fn receive(node: &mut Greeted) -> ToNode {
+async fn receive(node: &mut AcceptedConnection) -> ToNode {
     loop {
         match node.inbox.next().await {
             Some(Ok(FromDialler::Link(ToNode::Poll))) => {}
@@ -191,7 +191,7 @@ async fn a_pod_too_large_for_a_frame_does_not_end_the_session() {
     }
 }
 
-async fn send(node: &Greeted, message: ToLeader) {
+async fn send(node: &AcceptedConnection, message: ToLeader) {
     let frame = FromListener::Link(message);
     node.outbox.send_when_ready(&frame).await.unwrap();
 }

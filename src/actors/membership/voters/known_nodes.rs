@@ -13,14 +13,15 @@ use crate::resource::cache::nodes::{eviction, is_ready};
 use crate::store::{Record, Revision, View};
 
 const PREFIX: &str = "nodes/";
-/// The maximum number of Nodes decoded per call, which takes a few milliseconds. A new leader may need several calls.
+/// The maximum number of Nodes that one call of `refresh` decodes. Decoding this many takes a few milliseconds. A new
+/// leader may need several calls.
 const DECODED_MAX: usize = 200;
 
 /// A Node that a Kagero process registered.
 pub(super) struct KnownNode {
     pub(super) id: PeerId,
     pub(super) contact: Contact,
-    /// Input for the membership plan, as if the node had answered just now.
+    /// The node's input for `plan_membership`. Its `silent` time is always zero here; the caller sets the real value.
     pub(super) candidate: Candidate,
     pub(super) ready: bool,
 }
@@ -30,20 +31,20 @@ pub(super) struct KnownNode {
 pub(super) struct KnownNodes(BTreeMap<String, (Revision, Option<KnownNode>)>);
 
 impl KnownNodes {
-    /// Decodes the Nodes that have changed. Returns false if some are left for further calls.
+    /// Decodes the Nodes that have changed. Returns false if there were too many, so that another call is needed.
     pub(super) fn refresh(&mut self, view: &View) -> bool {
         let mut previous = std::mem::take(&mut self.0);
         let (mut decoded, mut is_complete) = (0, true);
         for (key, record) in view.range(PREFIX) {
-            let known = previous.remove_entry(key);
-            if let Some((key, known)) = known.filter(|(_, (at, _))| *at == record.mod_revision) {
-                self.0.insert(key, known);
+            let cached = previous.remove_entry(key);
+            if let Some((key, cached)) = cached.filter(|(_, (at, _))| *at == record.mod_revision) {
+                self.0.insert(key, cached);
             } else if decoded == DECODED_MAX {
                 is_complete = false;
             } else {
                 decoded += 1;
-                let known = (record.mod_revision, decode_node(record));
-                self.0.insert(key.to_owned(), known);
+                let cached = (record.mod_revision, decode_node(record));
+                self.0.insert(key.to_owned(), cached);
             }
         }
         is_complete
@@ -83,7 +84,7 @@ mod tests {
     use crate::resource::Verb;
     use crate::store::{Operation, Store};
 
-    fn node(name: &str, id: u64) -> Operation {
+    fn put_node(name: &str, id: u64) -> Operation {
         let contact = Contact {
             name: name.to_owned(),
             address: String::new(),
@@ -102,7 +103,7 @@ mod tests {
             pod_network: crate::env::data_plane::mode::PodNetworkInfo::default(),
         };
         let Verb::Create(object) = register(None, PeerId(id), &contact).verb else {
-            panic!("a new node is created");
+            panic!("expected a create request");
         };
         Operation::Put {
             key: format!("nodes//{name}"),
@@ -111,15 +112,15 @@ mod tests {
     }
 
     #[test]
-    fn many_nodes_are_read_in_several_calls_and_a_changed_one_again() {
+    fn refresh_decodes_nodes_in_batches_and_later_decodes_only_changed_nodes() {
         let mut store = Store::new();
-        let operations: Vec<_> = (0..450).map(|id| node(&format!("n{id}"), id)).collect();
+        let operations: Vec<_> = (0..450).map(|id| put_node(&format!("n{id}"), id)).collect();
         store.begin_epoch(1, &operations);
         let mut nodes = KnownNodes::default();
         let calls = (1..9).find(|_| nodes.refresh(&store.view()));
         assert_eq!((calls, nodes.iter().count()), (Some(3), 450));
         let operations = [
-            node("n7", 1_007),
+            put_node("n7", 1_007),
             Operation::Delete {
                 key: "nodes//n8".to_owned(),
             },

@@ -1,7 +1,7 @@
-//! [`TokenLimit`] limits the Nodes of one join token. A stolen token with `*` allows any number of names, and the
-//! leader keeps a session for each Node.
+//! [`TokenLimit`] limits how many Nodes can join with one token. A token with the name pattern `*` allows any number of
+//! node names. Without a limit, a stolen token could overload the leader, which keeps a session for each Node.
 //!
-//! Pure. A node that has a Node already is never refused here, so workers can always restart.
+//! This module does no I/O. A worker whose Node object already exists is never refused here, so it can always restart.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -11,19 +11,20 @@ use crate::actors::protocol::wire::Contact;
 use crate::resource::Status;
 use crate::store::View;
 
-/// The most Nodes of one token. A larger cluster uses several tokens.
+/// The maximum number of Nodes per token. A larger cluster uses several tokens.
 const NODES_MAX: usize = 500;
 
-/// Counts as a Node of its token until it is dropped.
+/// While a reservation exists, it counts as one Node towards the limit of its token.
 pub(super) type Reservation = Rc<()>;
 
-/// The registrations that are not in the state yet, by token. Each holds a clone of its token's entry.
+/// Counts the registrations that are not stored yet, by token. Each of these registrations holds a clone of its token's
+/// `Rc`, so the reference count shows how many there are.
 #[derive(Default)]
 pub(super) struct TokenLimit(BTreeMap<String, Reservation>);
 
 impl TokenLimit {
-    /// Reserves a place for a worker's new Node; `None` if the node needs none. The caller keeps the reservation until
-    /// the Node is written.
+    /// Reserves a place for a worker's new Node. Returns `None` if the node is not a worker, or if its Node exists
+    /// already. The caller keeps the reservation until the Node is written.
     pub(super) fn reserve(
         &mut self,
         nodes: &mut KnownNodes,

@@ -1,7 +1,7 @@
-//! Connects a Raft peer to the archive: the peer provides its state for a backup, and begins an epoch with the state of
-//! a backup.
+//! Connects a Raft peer to the archive, which holds the cluster's backups. The peer provides its state for a backup, and
+//! can begin a new epoch from a backup.
 //!
-//! Taking a snapshot is O(1), because the receiver encodes it. Other actors decide when to back up and to restore.
+//! Taking a snapshot is O(1), because the caller does the encoding. Other actors decide when to back up and to restore.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::RaftPeer;
 use crate::raft::{ClusterId, Index, Input, PeerId, Term};
 use crate::store::Snapshot;
 
-/// Get the applied state. `None` unless this peer leads with a complete state.
+/// Get the applied state. Returns `None` unless this peer is the leader and has applied an entry of its own term.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "Option<LeaderSnapshot>")]
 pub struct TakeSnapshot;
@@ -74,7 +74,7 @@ impl Handler<StartEpoch> for RaftPeer {
             revision,
             "began an epoch with a state from the archive"
         );
-        // It is the only voter, so it elects itself at once.
+        // This peer is the only voter, so it elects itself at once.
         self.step(Input::Tick, ctx);
         self.set_timer(ctx);
     }

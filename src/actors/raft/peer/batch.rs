@@ -1,7 +1,8 @@
-//! Batches the inputs of the Raft core: many proposals need one message per peer, and many changes are published once.
+//! Batches the inputs of the Raft core. Many proposals then share one message per peer, and their changes are published
+//! together.
 //!
-//! Inputs wait until the actor's mailbox is empty. Then the core steps all of them, and their output is performed once.
-//! Nothing waits for inputs that have not arrived yet.
+//! Inputs wait until the actor's mailbox is empty. Then all waiting inputs are passed to the core (the core is
+//! "stepped"), and the combined output is handled once. A batch never waits for inputs that have not arrived yet.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -12,16 +13,16 @@ use super::{ProposeError, RaftPeer};
 use crate::raft::{Input, Ready};
 use crate::store::Outcome;
 
-/// The maximum size of a batch of proposals, in bytes. It is what one append message can carry.
+/// The maximum size of a batch of proposals, in bytes. One append message can carry this many bytes.
 const PROPOSED_BYTES_MAX: usize = 256 << 10;
 
-/// Steps all waiting inputs. It is queued with the first waiting input, so inputs that arrive together are stepped
-/// together: their entries are sent in one message, and their effects are published once.
+/// Passes all waiting inputs to the core. The actor sends this message to itself when the first input starts to wait. So
+/// inputs that arrive together are handled together.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Flush;
 
-/// Proposals that are proposed together.
+/// A batch of proposals.
 #[derive(Default)]
 pub(super) struct Proposals {
     pub(super) payloads: Vec<Bytes>,
@@ -30,14 +31,14 @@ pub(super) struct Proposals {
 }
 
 impl RaftPeer {
-    /// Steps the core, first with the waiting inputs, and performs its output.
+    /// Passes the waiting inputs and then `input` to the core, and handles the core's output.
     pub(super) fn step(&mut self, input: Input, ctx: &mut Context<Self>) {
         self.seal_proposals();
         self.inputs.push(input);
         self.step_inputs(ctx);
     }
 
-    /// Steps the core soon, together with the other inputs that arrive until then.
+    /// Queues `input` for the next [`Flush`].
     pub(super) fn step_soon(&mut self, input: Input, ctx: &mut Context<Self>) {
         self.seal_proposals();
         self.flush_soon(ctx);
@@ -73,7 +74,7 @@ impl RaftPeer {
     }
 
     /// Drops the waiting inputs. Their callers learn that the outcome is unknown.
-    pub(super) fn drop_waiting(&mut self) {
+    pub(super) fn drop_waiting_inputs(&mut self) {
         self.inputs.clear();
         self.proposals = Proposals::default();
     }
@@ -95,7 +96,7 @@ impl RaftPeer {
             }
         }
         self.perform(combined, ticked, ctx);
-        self.advance_timer(ctx);
+        self.reset_timer_if_late(ctx);
         self.maybe_resume_elections();
     }
 }

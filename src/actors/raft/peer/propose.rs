@@ -1,4 +1,4 @@
-//! Proposes transactions. For transactions that were already sent to an earlier leader, looks up their outcome first.
+//! Proposes transactions. If a transaction was already sent to an earlier leader, its outcome is looked up first.
 //!
 //! Nothing is retried here. The caller decides about retries, and gives an id to each transaction that it may retry.
 
@@ -18,13 +18,14 @@ use crate::store::{Command, Outcome, ProposalId, Recalled, Revision, Transaction
 pub struct Propose {
     /// The proposer's wall clock, milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// Propose them in this term or not at all; `None`: in any term in which this peer leads.
+    /// Propose the transactions only if this is the current term. `None` allows any term in which this peer leads.
     pub term: Option<Term>,
     /// Set if the same transactions were sent to an earlier leader, which may have committed them. The value is the
     /// revision of the state on which they were planned. Known outcomes are returned, and only the transactions that
     /// were not executed are proposed.
     pub asked_before: Option<Revision>,
-    /// The transactions, each independent of the others. One with an id is executed at most once, even if it is retried.
+    /// The transactions. Each succeeds or fails independently. A transaction with an id is executed at most once, even if
+    /// it is retried.
     pub transactions: Vec<(Option<ProposalId>, Transaction)>,
 }
 
@@ -52,14 +53,14 @@ impl Handler<Propose> for RaftPeer {
         for (id, transaction) in propose.transactions {
             let (answer, receiver) = oneshot::channel();
             receivers.push(receiver);
-            let earlier = id.zip(propose.asked_before);
-            let known = earlier.map(|(id, since)| member.store.recall(id, since));
-            if let Some(known) = known.and_then(outcome_of) {
+            let earlier_attempt = id.zip(propose.asked_before);
+            let known_result = earlier_attempt.map(|(id, since)| member.store.recall(id, since));
+            if let Some(known_result) = known_result.and_then(outcome_of) {
                 // The caller may have given up.
-                let _ = answer.send(known);
+                let _ = answer.send(known_result);
                 continue;
             }
-            // A peer that does not lead refuses all proposals anyway, and gives that as the reason.
+            // Only the leader checks the quota. Any other peer refuses all proposals with `NotLeader`.
             if let (true, Err(refused)) = (is_leader, self.quota.admit(&view, &transaction)) {
                 self.metrics.count_refusal(&refused);
                 let _ = answer.send(Err(refused.into()));

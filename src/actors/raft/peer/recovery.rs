@@ -1,5 +1,5 @@
-//! A peer's part in a recovery from a lost majority: it reports its state in Raft, promises an epoch to a winner, and
-//! begins an epoch.
+//! A peer's part in a recovery from a lost majority. The peer reports its Raft state, and promises the next epoch to the
+//! winner (the survivor whose log the epoch starts with). If the peer is the winner, it begins the epoch.
 //!
 //! `crate::raft::recovery` defines the protocol and says why it is safe. The coordinator (`actors/recovery.rs`) decides
 //! whether to recover.
@@ -26,22 +26,22 @@ use crate::store::Revision;
 pub struct GetRaftSummary;
 
 impl RaftPeer {
-    /// This peer's member in the newest epoch for which it has a state. If it has no state at all, its newest member.
+    /// The newest [`Member`] that has a state. If no `Member` has a state, the newest `Member`.
     pub(super) fn member_with_state(&self) -> Option<&Member> {
         let has_state = |member: &&Member| member.has_state();
         let current = self.member.as_ref().filter(has_state);
         current.or(self.previous.as_ref()).or(self.member.as_ref())
     }
 
-    /// This peer's member in the newest epoch.
+    /// The [`Member`] of the newest epoch that this peer has taken part in.
     fn newest_member(&self) -> Option<&Member> {
         self.member.as_ref().or(self.previous.as_ref())
     }
 
-    /// Whether this peer has promised a later epoch than this one, and so must not take part in it.
+    /// Whether this peer has promised an epoch after `cluster.epoch`. If so, the peer must not join `cluster.epoch`.
     pub(super) fn has_promised_later_epoch(&self, cluster: ClusterId) -> bool {
         let promised = self.promise.map_or(0, |promise| promise.epoch);
-        // For a peer that is already in a later epoch, this is only a late message.
+        // If the peer is already in a later epoch, the request to join is only a late message, and not an error.
         let is_not_later = |own: &Member| own.cluster.epoch <= cluster.epoch;
         let has_promised =
             self.newest_member().is_some_and(is_not_later) && cluster.epoch < promised;
@@ -63,18 +63,18 @@ impl RaftPeer {
     }
 
     /// Carries the proposal counter and the contacts of the previous epoch over to a new member.
-    pub(super) fn inherit(&mut self, member: &mut Member) {
+    pub(super) fn carry_over_to(&mut self, member: &mut Member) {
         if let Some(previous) = &self.previous {
-            // The store that it will receive remembers the last epoch's proposals by number.
+            // The store that the new member will receive remembers the previous epoch's proposals by their numbers.
             member.next_sequence = previous.next_sequence;
-            // The new epoch's leader may have introduced itself already, and that contact is newer.
+            // The new epoch's leader may have sent its contact already. Keep that contact, because it is newer.
             for (id, contact) in previous.contacts.iter() {
                 let introduced = self.introduced.entry(*id);
                 introduced.or_insert_with(|| contact.clone());
             }
         }
-        // Drop a previous member without a state. It cannot serve reads, and would hide the new member forever if this
-        // peer never receives a state.
+        // Drop the previous member if it has no state, because it cannot serve reads. If it stayed, and this peer never
+        // received a state, the peer would report the previous epoch forever.
         self.previous = self.previous.take().filter(Member::has_state);
     }
 
@@ -86,7 +86,7 @@ impl RaftPeer {
         };
         // Callers that wait for reads or reconfigurations fail and look for another leader. Proposals wait for the
         // result of the recovery. Inputs that were not stepped count as lost in the network.
-        self.drop_waiting();
+        self.drop_waiting_inputs();
         member.tags.clear();
         member.reads.clear();
         let was_leader = member.leading_term.take().is_some();
@@ -95,13 +95,13 @@ impl RaftPeer {
         }
         self.publish_frozen_state();
         if was_leader {
-            for actor in &self.listeners.leader_team {
-                actor.lost.do_send(LostLeadership);
+            for actor in &self.listeners.leader_listeners {
+                actor.lost_leadership.do_send(LostLeadership);
             }
         }
     }
 
-    /// Publishes that there is no leader, and the state, which can still be read.
+    /// Publishes that there is no leader. Also publishes the last state, so that the state can still be read.
     fn publish_frozen_state(&self) {
         let Some(previous) = &self.previous else {
             return;
@@ -228,14 +228,14 @@ impl Handler<BeginEpoch> for RaftPeer {
         let revision = member.store.revision();
         self.member = Some(member);
         tracing::warn!(begin.cluster.epoch, revision, "began an epoch");
-        // It is the only voter, so it elects itself at once.
+        // This peer is the only voter, so it elects itself at once.
         self.step(Input::Tick, ctx);
         self.set_timer(ctx);
         Ok(revision)
     }
 }
 
-/// The winner votes. The other survivors are learners until the membership plan makes them voters.
+/// The winner is the only voter. The other survivors are learners until the leader promotes them to voters.
 fn first_configuration(winner: PeerId, survivors: BTreeMap<PeerId, Bytes>) -> Configuration {
     let learners = survivors.keys().copied().filter(|id| *id != winner);
     Configuration {

@@ -1,13 +1,13 @@
 //! A peer that was removed from the cluster does not stand for election, until a leader contacts it again.
 //!
-//! It still answers other peers, because the removal concerns only its part in elections.
+//! The peer still answers other peers. It only stops starting elections.
 
 use actix::prelude::*;
 
 use super::RaftPeer;
 use crate::raft::ClusterId;
 
-/// Stop standing for election, because a leader of this epoch has a configuration without this peer.
+/// Stop standing for election, because this peer is not in the configuration of this epoch's leader.
 #[derive(Message, Clone, Copy, Debug)]
 #[rtype(result = "()")]
 pub struct StopElections(pub ClusterId);

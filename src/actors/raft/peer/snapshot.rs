@@ -1,9 +1,11 @@
-//! Creates snapshots for members whose next entry is no longer in the log. Taking the state is O(1), and it is encoded
-//! in chunks.
+//! Creates snapshots for members that need entries which are no longer in the log. Copying the state is O(1). The copy
+//! is then encoded in chunks.
 //!
-//! Encoding 100 MB without yielding takes 0.1 s on a fast core, and several times as long on a shared one. Meanwhile
-//! the followers would elect another leader, and the new member would request the same snapshot from that leader. Only
-//! one snapshot is encoded at a time. It is never cancelled, because the core drops a snapshot that it cannot use.
+//! Encoding 100 MB without yielding takes 0.1 s on a fast core, and several times as long on a shared core. If the leader
+//! blocked for that long, the followers would elect another leader, and the next leader would block in the same way.
+//!
+//! Only one snapshot is encoded at a time. Encoding is never cancelled, because the Raft core simply drops a snapshot that
+//! it cannot use.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -13,7 +15,7 @@ use super::RaftPeer;
 use crate::raft::{ClusterId, Index, Input};
 use crate::store::Snapshot;
 
-/// The number of bytes encoded between two yields. That takes a few milliseconds at about 100 MB/s.
+/// The number of bytes encoded between two yields. One chunk takes a few milliseconds at about 100 MB/s.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Encodes a state, and yields to other tasks after each chunk.
@@ -30,14 +32,14 @@ pub async fn encode(snapshot: Snapshot) -> Bytes {
 #[rtype(result = "()")]
 struct Encoded {
     cluster: ClusterId,
-    /// The index of the last log entry in it.
+    /// The index of the last log entry in the encoded state.
     index: Index,
     data: Bytes,
 }
 
 impl RaftPeer {
-    /// Encodes the applied state, because the core wants a snapshot of it. If the core asks again meanwhile, it
-    /// receives the same snapshot, because it keeps the log from its first request on.
+    /// Encodes the applied state, because the core has asked for a snapshot. A second request during the encoding is
+    /// ignored. The first snapshot serves both requests, because the core keeps all log entries after the first request.
     pub(super) fn make_snapshot(&mut self, ctx: &mut Context<Self>) {
         let is_idle = |member: &&Member| member.encoding.is_none();
         let Some(member) = self.member.as_ref().filter(is_idle) else {
@@ -63,7 +65,7 @@ impl RaftPeer {
 impl Handler<Encoded> for RaftPeer {
     type Result = ();
 
-    /// Drops the snapshot if another epoch has begun, because that has another log.
+    /// Drops the snapshot if another epoch has begun, because the new epoch has a different log.
     fn handle(&mut self, encoded: Encoded, ctx: &mut Self::Context) {
         let Encoded {
             cluster,
@@ -177,7 +179,7 @@ mod tests {
         assert!(total > (VALUES * VALUE_BYTES) as u64, "{total} bytes");
     }
 
-    /// Asks for a snapshot again, as the core does. The answer is the task that is in progress.
+    /// Asks for a snapshot, as the core does. Returns the handle of the encoding task that is running.
     #[derive(Message)]
     #[rtype(result = "Option<SpawnHandle>")]
     struct RequestSnapshot;
@@ -207,7 +209,7 @@ mod tests {
         );
     }
 
-    /// The snapshot's index is meaningless in this epoch, and would crash the core.
+    /// The index of a snapshot from another epoch is meaningless in this epoch, and would crash the core.
     #[actix::test]
     async fn another_epochs_snapshot_is_dropped() {
         tokio::time::pause();

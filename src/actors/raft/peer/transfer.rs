@@ -1,6 +1,6 @@
 //! Transfers leadership to another voter, because the leader's machine or process is about to stop.
 //!
-//! There is no answer: the caller sees the result in the published role.
+//! The message has no reply. The caller sees the result when the peer publishes its new role.
 
 use actix::prelude::*;
 

@@ -1,18 +1,21 @@
 //! Detects that the leader's own process is about to run out of memory, even if the state is within its quota.
 //!
-//! The quota counts stored bytes. Decoded objects are larger, by a factor that varies: `{"name":"a"}` in a pod's volumes
-//! takes 12 bytes stored and a few thousand decoded. Checking the leader is enough. Other nodes decode only the objects
-//! of their own pods, and the next leader will decode everything, like this one.
+//! The quota counts stored bytes. Decoded objects are larger, by a factor that varies. For example, `{"name":"a"}` in a
+//! pod's volumes takes 12 bytes in the store, and a few thousand bytes when decoded.
+//!
+//! Checking the leader is enough. Other nodes decode only the objects of their own pods. The next leader will decode
+//! the same objects as this leader, and so will need the same amount of memory.
 
 use std::rc::Rc;
 
 use crate::env::machine::Machine;
 
-/// The percentage of its memory limit at which the process rejects growth. The rest is for work in progress, for one
-/// encoded snapshot of a state within its quota, and for the pods on another node, if that node becomes the leader.
+/// Above this percentage of its memory limit, the process rejects writes that make the state larger. The remaining
+/// memory is needed for work in progress, and for one encoded snapshot of the state. If another node becomes the leader,
+/// that node also needs memory for the pods that it runs.
 const MEMORY_PERCENT_MAX: u64 = 50;
-/// The process's memory usage is read again after this many bytes of writes. Decoded, they may be a few hundred times
-/// larger.
+/// The process's memory usage is read again after this many bytes of writes. The decoded objects may be a few hundred
+/// times larger than these bytes.
 const CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 
 /// Tracks the process's memory usage. If the machine does not report it, all writes are allowed.
@@ -45,7 +48,7 @@ impl MemoryMonitor {
         }
     }
 
-    /// Whether there is memory for this many more bytes of writes.
+    /// Counts a write of this many bytes. Fails if the process uses too much memory.
     pub(super) fn record_write(&mut self, bytes: u64) -> Result<(), MemoryPressure> {
         self.written += bytes;
         if self.written >= CHECK_INTERVAL_BYTES || self.is_high() {

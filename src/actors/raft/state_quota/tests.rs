@@ -103,7 +103,7 @@ fn the_smallest_reported_quota_applies() {
     assert_eq!(
         quota(&[("old", 0)]).admit(&store.view(), &large),
         Ok(()),
-        "an older program's cluster has no quota"
+        "members of an older version should have no quota"
     );
 }
 
@@ -131,13 +131,13 @@ fn the_state_stays_within_its_quota_and_a_deletion_frees_space() {
 }
 
 #[test]
-fn a_full_cluster_keeps_running() {
+fn a_full_state_still_accepts_the_writes_that_keep_the_cluster_running() {
     let mut cluster = cluster();
     cluster.write(put("nodes/n1", object(false, 100))).unwrap();
     (cluster.write(put("pods/a/p", object(false, 100)))).unwrap();
     cluster.fill("configmaps/a/", 100);
     assert!(cluster.write(put("pods/a/q", object(false, 100))).is_err());
-    // Statuses grow, a lease and a node are created, and the Event that the state is full is written.
+    // These writes must succeed: a larger status, a new Node, a new lease, and the Event that warns of a full state.
     cluster
         .write(put("pods/a/p", object(false, 4_000)))
         .unwrap();
@@ -153,7 +153,7 @@ fn a_full_cluster_keeps_running() {
     cluster.write(smaller).unwrap();
 }
 
-/// A client that only changes existing objects must not stop nodes' heartbeats, nor deletions.
+/// A client can use the reserve by making existing objects larger. Heartbeats and deletions must still succeed.
 #[test]
 fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
     let mut cluster = cluster();
@@ -181,7 +181,7 @@ fn the_reserve_is_limited_and_keeps_space_for_nodes_and_deletions() {
 }
 
 #[test]
-fn events_have_a_bound_of_their_own() {
+fn the_number_of_events_has_a_separate_limit() {
     let mut cluster = cluster();
     assert_eq!(cluster.fill("events/a/", 1), EVENTS_MAX);
     let refused = cluster.write(put("events/a/more", "{}")).unwrap_err();
@@ -219,14 +219,14 @@ fn a_node_that_is_too_small_logs_an_error() {
 }
 
 #[test]
-fn the_default_is_a_share_of_the_memory() {
+fn the_default_quota_is_a_fraction_of_the_memory() {
     assert_eq!(default_quota(12 << 30), 1 << 30);
     assert_eq!(default_quota(1 << 40), DEFAULT_BYTES_MAX);
     assert_eq!(default_quota(1 << 20), QUOTA_BYTES_MIN);
 }
 
 #[test]
-fn a_worker_can_be_revoked_when_it_has_used_up_the_reserve() {
+fn a_worker_can_be_revoked_even_if_the_quota_and_the_reserve_are_full() {
     let mut cluster = cluster();
     cluster.fill("pods/a/", 100_000);
     cluster.fill("nodes//spot-", 1_000);

@@ -1,21 +1,21 @@
-//! Delays commit-index messages by [`NOTICE_DELAY_MS`], because the next append to that peer usually has the same
-//! index.
+//! Delays commit notices by [`NOTICE_DELAY_MS`]. A commit notice is a message that only tells a peer the new commit
+//! index. The next append to the same peer usually carries that index too, and then the notice is dropped.
 //!
-//! During a stream of writes, the commit index then needs no separate message, and wakes no peer. Writes are not
-//! delayed, because the leader answers them. Linearizable reads are not delayed either, because they ask the leader for
-//! its commit index. Other messages are not delayed.
+//! So during a stream of writes, no separate notices are sent, and peers wake up less often. Writes do not get slower,
+//! because the leader answers them. Linearizable reads do not get slower either, because they ask the leader for its
+//! commit index. All other messages are sent at once.
 
 use std::collections::BTreeMap;
 
 use crate::raft::{Envelope, Index, Message, PeerId};
 
-/// The delay. Timers round it up to 2 ms at most; a watch at a follower lags behind by that much.
+/// How long a notice is delayed. Timers round the delay up to at most 2 ms. A watch on a follower lags by the same time.
 pub(super) const NOTICE_DELAY_MS: u64 = 1;
 
-/// The newest commit notice for each peer that was not sent yet.
+/// The newest unsent commit notice for each peer.
 #[derive(Debug, Default)]
 pub(super) struct Notices {
-    held: BTreeMap<PeerId, Envelope>,
+    delayed: BTreeMap<PeerId, Envelope>,
 }
 
 impl Notices {
@@ -28,29 +28,29 @@ impl Notices {
         let is_notice = |envelope: &Envelope| matches!(envelope.message, Message::Committed { .. });
         let (commits, immediate): (Vec<_>, Vec<_>) = envelopes.into_iter().partition(is_notice);
         if let Some(newest) = commits.into_iter().next_back() {
-            self.held.insert(peer, newest);
+            self.delayed.insert(peer, newest);
         }
-        if let Some(held) = self.held.get(&peer)
-            && immediate.iter().any(|envelope| covers(envelope, held))
+        if let Some(delayed) = self.delayed.get(&peer)
+            && immediate.iter().any(|envelope| makes_redundant(envelope, delayed))
         {
-            self.held.remove(&peer);
+            self.delayed.remove(&peer);
         }
         immediate
     }
 
     /// All notices that are held back, to be sent.
     pub(super) fn take(&mut self) -> BTreeMap<PeerId, Envelope> {
-        std::mem::take(&mut self.held)
+        std::mem::take(&mut self.delayed)
     }
 
     /// Whether no notice is held back.
     pub(super) fn is_empty(&self) -> bool {
-        self.held.is_empty()
+        self.delayed.is_empty()
     }
 }
 
 /// Whether this message carries the notice's commit index, or a later one.
-fn covers(envelope: &Envelope, notice: &Envelope) -> bool {
+fn makes_redundant(envelope: &Envelope, notice: &Envelope) -> bool {
     let commit_index = |envelope: &Envelope| -> Option<Index> {
         match envelope.message {
             Message::Append { commit, .. } => Some(commit),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_notice_waits_until_an_append_covers_it() {
+    fn the_newest_notice_is_dropped_when_an_append_carries_its_index() {
         let mut notices = Notices::default();
         assert_eq!(notices.delay_notices(PEER, vec![notice(4)]), []);
         assert_eq!(notices.delay_notices(PEER, vec![notice(5)]), []);
@@ -105,14 +105,14 @@ mod tests {
             notices.delay_notices(PEER, vec![earlier.clone()]),
             [earlier]
         );
-        assert!(!notices.is_empty(), "that append did not cover it");
+        assert!(!notices.is_empty(), "the notice should still be delayed");
         let later = append(5);
         assert_eq!(notices.delay_notices(PEER, vec![later.clone()]), [later]);
         assert!(notices.is_empty());
     }
 
     #[test]
-    fn a_notice_that_came_with_an_earlier_append_still_waits() {
+    fn a_notice_stays_delayed_after_an_append_with_a_lower_commit_index() {
         let mut notices = Notices::default();
         let together = vec![append(4), notice(5)];
         assert_eq!(notices.delay_notices(PEER, together), [append(4)]);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn other_messages_and_peers_do_not_cover_it() {
+    fn a_notice_stays_delayed_after_unrelated_messages() {
         let mut notices = Notices::default();
         notices.delay_notices(PEER, vec![notice(4)]);
         notices.delay_notices(PeerId(3), vec![append(4)]);

@@ -7,7 +7,7 @@ use super::NodeAgent;
 use super::tokens::ask_leader;
 use crate::actors::protocol::node_messages::{PodNote, PodNotes};
 use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::protocol::workers::{PodCertificateWish, PodName};
+use crate::actors::protocol::workers::{PodCertificateCall, PodName};
 use crate::agent::{Desired, Input, Uid};
 use crate::resource::pod_certificate::Verdict;
 
@@ -49,7 +49,7 @@ impl NodeAgent {
                 uid: uid.clone(),
             };
             let stub = stub.into();
-            let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }));
+            let call = Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }));
             let response = ask_leader(maker.leader.clone(), maker.rpc_client.clone(), call);
             ctx.spawn(actix::fut::wrap_future(async move {
                 let verdict = match response.await {

@@ -1,4 +1,4 @@
-//! Tests of which promises a peer makes, and that it begins only an epoch that was promised to it.
+//! Tests which promises a peer makes. Also tests that a peer begins an epoch only if it is the promised winner.
 
 use super::super::{EnvelopesReceived, PeerIntroduced, Propose, ProposeError, StartRaft};
 use super::*;
@@ -12,7 +12,7 @@ const OWN: PeerId = PeerId(1);
 const OTHER: PeerId = PeerId(2);
 
 /// The next epoch.
-fn recovered() -> ClusterId {
+fn next_epoch() -> ClusterId {
     ClusterId {
         epoch: 1,
         ..CLUSTER
@@ -98,7 +98,7 @@ async fn a_peer_promises_each_epoch_to_one_winner_and_never_goes_back() {
 }
 
 #[actix::test]
-async fn a_peer_does_not_promise_in_place_of_another() {
+async fn a_peer_refuses_a_promise_request_that_is_meant_for_another_peer() {
     let peer = survivor().await;
     let relayed = MakePromise {
         cluster: CLUSTER.id,
@@ -114,7 +114,7 @@ async fn a_peer_does_not_promise_in_place_of_another() {
 }
 
 #[actix::test]
-async fn a_peer_that_promised_takes_no_further_part() {
+async fn a_peer_that_promised_leaves_its_epoch_and_refuses_epochs_before_the_promised_one() {
     let peer = survivor().await;
     assert!(!summary(&peer).await.frozen);
     promise(&peer, 1, OTHER).await.unwrap();
@@ -147,9 +147,10 @@ async fn a_peer_that_promised_takes_no_further_part() {
     assert_eq!(epoch, 2);
 }
 
-/// The leader may connect before this node knows about its epoch, and only the leader can provide its contact.
+/// The leader may connect before this node knows about the leader's epoch. The node must keep the leader's contact from
+/// that connection, because the node has no other source for the contact.
 #[actix::test]
-async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
+async fn a_peer_answers_a_leader_that_connected_before_the_peer_joined_its_epoch() {
     let (peer, sent) = counted_peer();
     let (cluster, bootstrap) = (CLUSTER, None);
     peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
@@ -159,10 +160,10 @@ async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
         contact: Bytes::from_static(b"contact"),
     };
     peer.send(PeerIntroduced(introduction)).await.unwrap();
-    let (cluster, bootstrap) = (recovered(), None);
+    let (cluster, bootstrap) = (next_epoch(), None);
     peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
     let append = Envelope {
-        cluster: recovered(),
+        cluster: next_epoch(),
         from: OTHER,
         to: OWN,
         term: 9,
@@ -175,19 +176,19 @@ async fn a_leader_that_introduced_itself_before_its_epoch_is_answered() {
         },
     };
     peer.send(EnvelopesReceived(vec![append])).await.unwrap();
-    // This request is handled after the flush that steps the append.
+    // Wait until the peer has handled the append: this request is queued behind the `Flush` message.
     summary(&peer).await;
     tokio::task::yield_now().await;
     assert_eq!(sent.envelopes.get(), 1);
     assert_eq!(*sent.reachable.borrow(), [OTHER]);
 }
 
-/// A worker never receives a state. Its summary must still advance beyond the epoch in which it was started.
+/// A worker never receives a state. The worker's summary must still report the newest epoch that the worker has joined.
 #[actix::test]
 async fn a_peer_without_a_state_reports_the_later_epoch() {
     tokio::time::pause();
     let (peer, sent) = counted_peer();
-    for cluster in [CLUSTER, recovered()] {
+    for cluster in [CLUSTER, next_epoch()] {
         let bootstrap = None;
         peer.send(StartRaft { cluster, bootstrap }).await.unwrap();
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
