@@ -19,7 +19,7 @@ use crate::actors::protocol::messages::{LogOptions, OpenLog};
 use crate::actors::protocol::recovery::{BeginEpoch, MakePromise, Promise};
 use crate::actors::protocol::streams::ToPod;
 use crate::actors::protocol::wire::{Answer, Call, FromDialler, FromListener, Identity, ToNode};
-use crate::actors::protocol::workers::{CertificateRequest, PodCertificateWish, PodName};
+use crate::actors::protocol::workers::{CertificateRequest, PodCertificateCall, PodName};
 use crate::actors::testing::host::{
     Host, contact, env, eventually, options, peer_address, retry_until_ok,
 };
@@ -143,7 +143,7 @@ fn variant(value: &impl serde::Serialize) -> String {
 
 fn pod_certificate_call(pod: PodName) -> Call {
     let (source, stub) = (0, bytes::Bytes::new());
-    Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source, stub }))
+    Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source, stub }))
 }
 
 /// One example of every call, with the status code that a worker should get. The code 0 means success.

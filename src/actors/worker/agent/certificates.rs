@@ -9,7 +9,7 @@ use super::NodeAgent;
 use super::tokens::ask_leader;
 use crate::actors::protocol::node_messages::{PodNote, PodNotes};
 use crate::actors::protocol::wire::{Answer, Call};
-use crate::actors::protocol::workers::{PodCertificateWish, PodName};
+use crate::actors::protocol::workers::{PodCertificateCall, PodName};
 use crate::agent::{Desired, Input, Uid};
 use crate::resource::pod_certificate::Verdict;
 
@@ -52,7 +52,7 @@ impl NodeAgent {
                 uid: uid.clone(),
             };
             let stub = stub.into();
-            let call = Call::GetPodCertificate(Box::new(PodCertificateWish { pod, source: source_id, stub }));
+            let call = Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source: source_id, stub }));
             let response = ask_leader(issuer.leader.clone(), issuer.rpc_client.clone(), call);
             ctx.spawn(actix::fut::wrap_future(async move {
                 let verdict = match response.await {
