@@ -38,7 +38,8 @@ pub(crate) const PID_FILE: &str = "pid";
 pub(crate) const RUNTIME_LOG: &str = "runtime.log";
 /// The kernel kills the keeper last when memory is short; -1000 would exempt it.
 const KEEPER_OOM_SCORE: i32 = -999;
-/// The maximum number of exit codes kept for processes that ended before another OCI runtime reported their pid.
+/// The maximum number of unclaimed exit codes. An exit code is unclaimed if the process ended before an external OCI
+/// runtime, such as runc, reported its pid.
 const UNCLAIMED_MAX: usize = 1_024;
 /// The interval at which the keeper retries writing exit files.
 const RETRY_INTERVAL: Timespec = Timespec {
@@ -55,12 +56,12 @@ pub(crate) enum Request {
     /// Get copies of a container's output from now on, and its input.
     Attach {
         directory: PathBuf,
-        /// The container reads the end of its input when this client closes it.
+        /// Whether the container's standard input ends when this client closes its copy.
         last_input: bool,
     },
     /// Get a message for every container that ends: its id and a newline. An empty line is sent at once.
     Watch,
-    /// Close the connection when the container in this directory has ended, or at once if it is not known.
+    /// Close the connection when the container in this directory has ended, or at once if the container is unknown.
     Wait(PathBuf),
     /// Exit, if no container runs.
     End,
@@ -74,7 +75,7 @@ pub(crate) struct Start {
     pub(crate) processes: Processes,
     pub(crate) stdin: bool,
     pub(crate) terminal: bool,
-    /// The command is another OCI runtime: it ends when the container runs.
+    /// Whether the command is an external OCI runtime. Such a command exits as soon as the container runs.
     pub(crate) is_runtime: bool,
 }
 
@@ -123,8 +124,8 @@ struct Keeper {
     unwritten_exits: BTreeMap<PathBuf, Ended>,
 }
 
-/// Runs the keeper, which listens on the socket on its standard input. An empty `cgroup` means that it keeps plain
-/// processes instead of containers, and exits when the last one has ended.
+/// Runs the keeper. Its standard input is the socket to listen on. If `cgroup` is empty, the keeper runs plain
+/// (not isolated) processes instead of containers, and exits when the last process has ended.
 pub(crate) fn run(state: &Path, cgroup: &str) -> io::Result<()> {
     let is_plain = cgroup.is_empty();
     rustix::process::setsid()?;
@@ -167,7 +168,7 @@ pub(crate) fn run(state: &Path, cgroup: &str) -> io::Result<()> {
         };
         let tokens: Vec<u64> = ready.iter().map(|event| event.data.u64()).collect();
         for token in tokens {
-            // An earlier event of this round may have removed this one's file.
+            // Handling an earlier event of this round may have removed the source of this event.
             if let Some(source) = keeper.sources.get(&token).copied() {
                 keeper.on_event(token, source);
             }
@@ -214,9 +215,9 @@ impl Keeper {
             Source::Report(pid) => self.on_report(pid, token),
             Source::Output(pid, stream) => {
                 if let Some(child) = self.children.get_mut(&pid)
-                    && let Some(ended) = child.copy_output(stream)
+                    && let Some(closed_output) = child.copy_output(stream)
                 {
-                    remove_from_epoll(&self.epoll, &ended);
+                    remove_from_epoll(&self.epoll, &closed_output);
                     self.sources.remove(&token);
                 }
             }
@@ -341,8 +342,8 @@ impl Keeper {
         Ok(())
     }
 
-    /// Removes all files of a child from epoll. Closing them is not enough: another process may have them open too, and
-    /// then their events would go on.
+    /// Removes all files of a child from epoll. Closing the files is not enough: if another process has them open too,
+    /// epoll keeps reporting their events.
     fn unregister(&mut self, pid: i32, child: &Child) {
         remove_from_epoll(&self.epoll, &child.pidfd);
         if let Some(reports) = &child.reports {
@@ -406,7 +407,7 @@ impl Keeper {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let pid = pid.as_raw_nonzero().get();
             let code = exit_code(status);
-            // Its last reports say why it ended.
+            // Read the process's remaining reports first, because they say why it ended.
             while let Some(token) = self.report_token(pid) {
                 self.on_report(pid, token);
             }
@@ -543,7 +544,7 @@ impl Keeper {
 /// Kills the processes that remain after a container's first process has ended, because they could disturb the next
 /// start. The kernel does this by itself only if the container has its own pid namespace.
 fn kill_remaining_processes(directory: &Path) {
-    // Without a description the container is just being removed, and these processes with it.
+    // If the configuration is missing, the container is being removed. The removal kills the processes.
     let Ok(Some(config)) = bundle::read::<Config>(directory, bundle::CONFIG) else {
         return;
     };
@@ -558,8 +559,8 @@ fn log_error(message: std::fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{message}");
 }
 
-/// Sends a line to a watcher. False if its buffer is full: the caller then closes the connection, and the watcher lists
-/// all containers again.
+/// Sends a line to a watcher. Returns false if the watcher's buffer is full. The caller then closes the connection,
+/// and the watcher lists all containers again.
 fn notify(watcher: &OwnedFd, line: &[u8]) -> bool {
     let flags = rustix::net::SendFlags::DONTWAIT | rustix::net::SendFlags::NOSIGNAL;
     rustix::net::send(watcher, line, flags).is_ok()

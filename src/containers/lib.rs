@@ -1,22 +1,23 @@
 //! Runs containers without a daemon. Starts an isolated process from an unpacked image and a description, records its
 //! log and exit code, and runs additional commands in it.
 //!
-//! [`Containers::start`] writes an OCI bundle with its `config.json`. Kagero's own runtime reads it (`inside`), or
-//! another OCI runtime such as runc ([`Settings::runtime`]). One keeper process per node is the parent of all
-//! containers, so that they and their exit codes survive the agent. Images, pod addresses and restart policies are
-//! other crates' work.
+//! [`Containers::start`] writes an OCI bundle with its `config.json`. The bundle is read by Kagero's own runtime (the
+//! module `inside`), or by another OCI runtime such as runc ([`Settings::runtime`]). One keeper process per node is the
+//! parent of all containers, so that containers and exit codes survive a restart of the agent. Other crates handle
+//! images, pod addresses and restart policies.
 //!
 //! **Why not youki's `libcontainer`?** Version 0.7 was measured. It is fast enough: 100 containers in 0.5–0.6 s, against
 //! 0.3 s here and 1.1–1.7 s with runc. These are the reasons against it:
 //!
-//! - Size: 41 more crates, 23,000 lines, and up to 5 MB more in a program that had 22 MB and may have 28.
+//! - Size: it adds 41 crates, 23,000 lines and up to 5 MB. Kagero's binary was 22 MB, and its limit is 28 MB.
 //! - It is not safe in a program with threads: 4 of 700 containers failed, because it changes the working directory of
 //!   the whole process (youki#2772), and it runs Rust code after a bare `clone` (youki#3011). With a new process per
 //!   container, none of 500 failed. So it would replace only `inside`, not the helper processes or the keeper.
 //! - Without the C library libseccomp it ignores a seccomp profile, and only logs a warning. So it would not replace
 //!   `seccomp` either: its executor hook would have to load our filter.
-//! - It takes any configuration, and had two of runc's three escapes of November 2025 (CVE-2025-62161, CVE-2025-62596;
-//!   fixed in 0.5.7). `inside` mounts a fixed list, on directories that it holds open.
+//! - It accepts any configuration. It had two of the three container escapes found in runc in November 2025
+//!   (CVE-2025-62161, CVE-2025-62596; fixed in 0.5.7). `inside` mounts only a fixed list of file systems, and holds
+//!   each mount point open while it mounts.
 //!
 //! The price is that fewer people review this code. User namespaces and the escape tests in `tests/walls.rs` reduce
 //! that risk, and [`Settings::runtime`] can select another runtime, including youki.

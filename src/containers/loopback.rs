@@ -48,8 +48,8 @@ pub(crate) fn bring_up() -> io::Result<()> {
     }
 }
 
-/// Connects to a TCP port as a process in this network namespace would connect to `localhost`. The connection works
-/// outside of it too.
+/// Connects to a TCP port on `localhost` of the given network namespace. The returned connection can be used from
+/// outside that namespace.
 #[expect(
     clippy::disallowed_types,
     reason = "no simulation has network namespaces"

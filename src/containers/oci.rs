@@ -38,7 +38,7 @@ pub struct Config {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Process {
-    /// It has a terminal.
+    /// Whether the process has a terminal.
     #[serde(default)]
     pub terminal: bool,
     /// The user that the process runs as.
@@ -210,7 +210,7 @@ pub struct Resources {
 pub struct DeviceRule {
     /// Whether it allows or denies.
     pub allow: bool,
-    /// `r`, `w`, `m`.
+    /// The operations that the rule covers: any of `r` (read), `w` (write) and `m` (mknod).
     pub access: String,
 }
 
@@ -218,7 +218,7 @@ pub struct DeviceRule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Memory {
-    /// Bytes.
+    /// The memory limit in bytes.
     pub limit: i64,
 }
 
@@ -231,7 +231,7 @@ pub struct Cpu {
     /// Microseconds of processor time in each period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<i64>,
-    /// Microseconds.
+    /// The length of a period in microseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period: Option<u64>,
 }
@@ -275,7 +275,7 @@ pub enum SeccompAction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SeccompRule {
-    /// Their names.
+    /// The names of the system calls.
     pub names: Vec<String>,
     /// What happens to these calls.
     pub action: SeccompAction,
@@ -293,7 +293,7 @@ pub struct SeccompRule {
 pub struct SeccompArgument {
     /// Which argument, from 0.
     pub index: u32,
-    /// What it is compared with; the mask for [`SeccompOperator::MaskedEqual`].
+    /// The value that the argument is compared with. For [`SeccompOperator::MaskedEqual`], this is the mask.
     pub value: u64,
     /// What the masked argument is compared with.
     #[serde(default)]

@@ -1,8 +1,9 @@
 //! The pause process: process 1 of a pod whose containers see each other's processes (`shareProcessNamespace`).
 //!
-//! The kernel kills everything in a pid namespace when its first process ends, so that one must outlive each container
-//! of the pod. It does nothing but wait. A container with `SYS_PTRACE` could take control of it, so it has almost no rights: an
-//! empty root directory, little memory, no open files, no capabilities, and the default seccomp profile.
+//! The kernel kills everything in a pid namespace when the namespace's first process ends. So the first process must
+//! outlive every container of the pod. The pause process only waits. A container with `SYS_PTRACE` could take control
+//! of it, so it has almost no rights: an empty root directory, little memory, no open files, no capabilities, and the
+//! default seccomp profile.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -80,11 +81,11 @@ fn drop_rights() -> io::Result<()> {
     rustix::process::pivot_root(".", ".")?;
     unmount(".", UnmountFlags::DETACH)?;
     std::env::set_current_dir("/")?;
-    let none = CapabilitySet::empty();
+    let empty_set = CapabilitySet::empty();
     let rights = CapabilitySets {
-        effective: none,
-        permitted: none,
-        inheritable: none,
+        effective: empty_set,
+        permitted: empty_set,
+        inheritable: empty_set,
     };
     rustix::thread::set_no_new_privs(true)?;
     rustix::thread::set_capabilities(None, rights)?;

@@ -1,6 +1,8 @@
-//! [`PlainProcesses`]: programs of the host as the keeper's children, so that their exit codes survive the agent.
+//! [`PlainProcesses`] runs programs of the host as children of a keeper (see `keeper.rs`), so that their exit codes
+//! survive a restart of the agent.
 //!
-//! Nothing is isolated, and root is not needed. Such a keeper starts with its first process and ends with its last.
+//! Nothing is isolated, and root is not needed. This keeper is started when the first process is needed, and exits when
+//! its last process has ended.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -26,7 +28,7 @@ const COMMAND_FILE: &str = "command.json";
 /// The maximum number of attempts to start a process. A keeper whose last process has just ended accepts no requests.
 const ATTEMPTS_MAX: usize = 5;
 
-/// A program of the host, and how it runs. It leads a process group of its own.
+/// A program of the host and its settings. The program runs in its own process group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PlainCommand {
     /// The program and its arguments; not empty.
@@ -46,7 +48,7 @@ pub struct PlainCommand {
 pub struct PlainProcesses {
     /// A directory for the keeper's socket and log.
     pub state: PathBuf,
-    /// As [`Settings::helper`](crate::Settings).
+    /// The command that runs a helper process, as in [`Settings::helper`](crate::Settings).
     pub helper: Vec<OsString>,
 }
 
@@ -66,7 +68,7 @@ impl PlainProcesses {
             terminal: false,
             is_runtime: false,
         });
-        // The command cannot run twice: only the process that has removed its file executes it.
+        // A retry cannot run the command twice: only the process that removes `COMMAND_FILE` executes the command.
         for _ in 0..ATTEMPTS_MAX {
             let keeper = self.connect_or_start()?;
             let sent = keeper.send(&request, &[output.as_fd(), output.as_fd()]);
@@ -130,7 +132,8 @@ impl PlainProcesses {
     }
 }
 
-/// The socket's address while this directory is open. Its real path may be longer than the 107 bytes of an address.
+/// A short address for the keeper's socket, valid while the directory `state` is open. The socket's real path may
+/// exceed the limit of 107 bytes for an address.
 fn address(state: &File) -> io::Result<SocketAddrUnix> {
     let path = format!("/proc/self/fd/{}/{SOCKET}", state.as_raw_fd());
     Ok(SocketAddrUnix::new(path)?)

@@ -1,4 +1,4 @@
-//! Processes by pid and start time, because pids are reused.
+//! Identifies processes by pid and start time, because pids are reused.
 
 use std::fs;
 use std::io;
@@ -34,7 +34,7 @@ pub(crate) fn set_oom_score(score: i32) -> io::Result<()> {
     }
 }
 
-/// Kills the children of a thread that are stopped and have this command line. `thread` is its directory in `/proc`.
+/// Kills each stopped child of a thread if the child has this command line. `thread` is the thread's path in `/proc`.
 pub(crate) fn kill_stopped_children(thread: &Path, command_line: &[u8]) {
     let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
     for child in children.split_whitespace() {
@@ -72,7 +72,7 @@ impl Process {
         let not_found = || io::Error::from(io::ErrorKind::NotFound);
         let pid = Pid::from_raw(self.pid).ok_or_else(not_found)?;
         let pidfd = pidfd_open(pid, PidfdFlags::empty()).map_err(|_| not_found())?;
-        // Checked after the pidfd was opened, which then cannot refer to a later process with this pid.
+        // Check the start time after opening the pidfd. A match then proves that the pidfd is not for a later process.
         if start_ticks(self.pid) == Some(self.start_ticks) {
             Ok(pidfd)
         } else {

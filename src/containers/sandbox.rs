@@ -19,8 +19,8 @@ use crate::description::{NamespaceChoice, Namespaces, Users};
 use crate::wire::Wire;
 use crate::{cgroup, pause, processes};
 
-/// `/dev/shm` of a sandbox. It has 64 MB, as with containerd, because no container's memory limit counts what an ended
-/// container has left there. For more, mount an `emptyDir` there.
+/// The directory with a sandbox's `/dev/shm`. Its size is limited to 64 MB, as in containerd, because files that an
+/// ended container leaves there count towards no memory limit. A pod that needs more can mount an `emptyDir` there.
 const SHARED_MEMORY: &str = "shm";
 /// The host's shared memory directory.
 const HOST_SHARED_MEMORY: &str = "/dev/shm";
@@ -90,7 +90,7 @@ impl Sandbox {
 
     /// The namespaces for the descriptions of its containers.
     pub fn namespaces(&self) -> Namespaces {
-        let join = |name: &str, host: bool| {
+        let join_or_host = |name: &str, host: bool| {
             if host {
                 NamespaceChoice::Host
             } else {
@@ -98,9 +98,9 @@ impl Sandbox {
             }
         };
         Namespaces {
-            network: join("net", self.description.host_network),
-            ipc: join("ipc", self.description.host_ipc),
-            uts: join("uts", false),
+            network: join_or_host("net", self.description.host_network),
+            ipc: join_or_host("ipc", self.description.host_ipc),
+            uts: join_or_host("uts", false),
             pid: if self.description.share_processes {
                 NamespaceChoice::Join(self.directory.join("pid"))
             } else {
@@ -118,7 +118,7 @@ impl Sandbox {
         }
     }
 
-    /// Makes a sandbox; `start` starts the helper with this standard input.
+    /// Creates a sandbox. `start_helper` starts the helper process with the given standard input.
     pub(crate) fn create(
         directory: PathBuf,
         description: &SandboxDescription,
@@ -173,10 +173,10 @@ impl Sandbox {
             mount_bind(format!("/proc/{pid}/ns/{proc_name}"), &file)?;
         }
         if !self.description.host_ipc {
-            let shared = self.directory.join(SHARED_MEMORY);
-            fs::create_dir(&shared)?;
+            let shm_path = self.directory.join(SHARED_MEMORY);
+            fs::create_dir(&shm_path)?;
             let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
-            mount("shm", &shared, "tmpfs", flags, c"mode=1777,size=65536k")?;
+            mount("shm", &shm_path, "tmpfs", flags, c"mode=1777,size=65536k")?;
         }
         if let Some(pause) = pause {
             pause::record(&self.directory, pause)?;
@@ -209,7 +209,7 @@ impl Sandbox {
         }))
     }
 
-    /// Whether containers can start in it: not if its pause process was killed.
+    /// Whether containers can start in this sandbox. They cannot if its pause process was killed.
     pub fn is_alive(&self) -> bool {
         !self.description.share_processes || pause::is_alive(&self.directory)
     }
@@ -234,11 +234,11 @@ fn is_namespace(file: &Path) -> io::Result<bool> {
 
 /// Removes the directory of a sandbox, finished or not.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
-    // After a reboot its pid may be another process's.
+    // After a reboot, the namespace is gone and the recorded pid may belong to another process.
     if is_namespace(&directory.join("pid")).unwrap_or(false) {
         pause::kill(directory)?;
     }
-    // `uts` comes first: if the agent is killed meanwhile, the next one sees that and removes the rest (`is_alive`).
+    // Unmount `uts` first. If the agent is killed after that, `is_alive` is false, and the next agent removes the rest.
     for name in ["uts", "net", "ipc", "pid", "user", SHARED_MEMORY] {
         match unmount(directory.join(name), UnmountFlags::DETACH) {
             // Never made, or never mounted.
@@ -261,7 +261,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     };
     let create = || -> io::Result<Option<Child>> {
         if description.share_processes {
-            // The pause process inherits this. It must not end with the agent's service.
+            // The pause process inherits the cgroup and the OOM score. It must not end with the agent's service.
             cgroup::leave_service_cgroup(cgroup)?;
             processes::set_oom_score(PAUSE_OOM_SCORE)?;
             // Create the pid namespace before the user namespace, so that the host's root owns it, as for a container.
@@ -278,7 +278,7 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
         }
         Err(error) => (Step::Failed(error.to_string()), None),
     };
-    // The agent answers or closes the connection when it has mounted them.
+    // The agent answers or closes the connection when it has mounted the namespaces.
     let answer = wire.send(&step, &[]).and_then(|()| wire.receive::<Step>());
     if let Some(mut pause) = pause
         && !matches!(answer, Ok(Some((Step::Kept, _))))

@@ -1,8 +1,8 @@
 //! The default seccomp profile, and the compiler from a profile to the kernel's filter (BPF).
 //!
-//! The default refuses what Docker's documentation names as refused (docs.docker.com/engine/security/seccomp), unless
-//! the container has the capability that the call is about. Notifications, tracing and
-//! logging are not supported.
+//! The default profile refuses the same system calls as Docker (docs.docker.com/engine/security/seccomp). A call that
+//! belongs to a capability is allowed if the container has that capability. The seccomp actions for notifications,
+//! tracing and logging are not supported.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ const REFUSED_CALLS: &str = "_sysctl add_key afs_syscall create_module epoll_ctl
     security statmount swapoff swapon sysfs tuxcall userfaultfd uselib ustat vm86 vm86old vserver";
 
 /// System calls that only containers with one of these capabilities may use.
-const BY_CAPABILITY: [(&[&str], &str); 14] = [
+const CALLS_BY_CAPABILITY: [(&[&str], &str); 14] = [
     (&["CAP_DAC_READ_SEARCH"], "open_by_handle_at"),
     (
         &["CAP_SYS_ADMIN"],
@@ -115,7 +115,7 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
             .any(|refused| refused == name)
     };
     let lacks_capability = |name: &str| {
-        let mut groups = BY_CAPABILITY.iter();
+        let mut groups = CALLS_BY_CAPABILITY.iter();
         groups.any(|(required, names)| {
             !has_any(required) && names.split_whitespace().any(|call| call == name)
         })
@@ -163,7 +163,7 @@ pub enum SeccompError {
     /// The architecture is unknown, or is not this processor's.
     #[error("the seccomp profile is for {0:?}, which this program does not know")]
     Architecture(String),
-    /// The profile has more rules than the kernel's jumps can skip.
+    /// The profile has so many rules that a jump in the filter would be longer than BPF allows.
     #[error("the seccomp profile has too many rules for {0:?}")]
     Rules(String),
 }

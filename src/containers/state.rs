@@ -43,7 +43,7 @@ pub struct Exit {
     /// The exit code; 128 + signal number if a signal ended it. None if it is unknown, because the keeper was killed or
     /// the machine restarted.
     pub code: Option<i32>,
-    /// The kernel killed a process of it because it reached its memory limit (OOM kill).
+    /// Whether the kernel killed one of the container's processes because of the memory limit (OOM kill).
     pub out_of_memory: bool,
     /// When its command started.
     pub started_at: Timestamp,

@@ -22,7 +22,8 @@ pub enum UserError {
     Group(String),
 }
 
-/// Finds `user[:group]`, each a name or a number. A number need not be in the files; then its group is 0.
+/// Finds `user[:group]`. Each part is a name or a number. A numeric user that is not in `/etc/passwd` is accepted, and
+/// its default group is 0.
 pub(crate) fn find(user_and_group: &str, passwd: &str, group: &str) -> Result<User, UserError> {
     let (wanted_user, wanted_group) = match user_and_group.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
@@ -35,7 +36,7 @@ pub(crate) fn find(user_and_group: &str, passwd: &str, group: &str) -> Result<Us
     };
     let number: Option<u32> = wanted_user.parse().ok();
     let mut users = passwd.lines().filter_map(PasswdLine::parse);
-    // A number is never a name: an image could call its root `1000`, and run as root in spite of `runAsUser`.
+    // Never look up a number as a name. An image could name its root user `1000`, and so bypass `runAsUser: 1000`.
     let entry = match number {
         Some(uid) => users.find(|line| line.uid == uid),
         None => users.find(|line| line.name == wanted_user),

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of files in one message.
 const FILES_MAX: usize = 4;
-/// Connections that may wait for the keeper.
+/// The maximum number of connections that may wait until the keeper accepts them.
 const BACKLOG: i32 = 128;
 
 /// One end of a connection.

@@ -1,5 +1,5 @@
-//! [`ApiService`]: maintains the Service `default/kubernetes`, through which pods reach the API. Its endpoints are the
-//! members.
+//! [`ApiService`] maintains the Service `default/kubernetes`, through which pods reach the API. The Service's endpoints
+//! are the members: the nodes that store the cluster's state. The other nodes are called workers.
 
 use std::collections::BTreeMap;
 
@@ -30,8 +30,8 @@ const PORT_NAME: &str = "https";
 /// The port of the API on a node, if nothing else was set.
 const TARGET_PORT: i32 = 6_443;
 
-/// The maximum number of nodes among the endpoints: the limit of an `Endpoints` object. Each client needs only one of
-/// them.
+/// The maximum number of nodes among the endpoints. An `Endpoints` object cannot hold more, and a client needs only one
+/// node.
 const NODES_MAX: usize = 1_000;
 
 /// The controller of this one Service.
@@ -166,7 +166,7 @@ fn sync_endpoints(
         }]),
         ..EndpointSubset::default()
     };
-    // The slices are written below, with the nodes' names.
+    // Turn off mirroring, because `sync_slices` writes the EndpointSlices itself and adds the nodes' names.
     let skip_mirror = (
         "endpointslice.kubernetes.io/skip-mirror".into(),
         "true".into(),
@@ -188,7 +188,7 @@ fn sync_slices(
     nodes: &[NodeApi],
     outcome: &mut Outcome,
 ) {
-    let group = |(name, api): &NodeApi| {
+    let group_for_node = |(name, api): &NodeApi| {
         let family = if api.is_ipv4() { "IPv4" } else { "IPv6" };
         let port = k8s_openapi::api::discovery::v1::EndpointPort {
             name: Some(PORT_NAME.into()),
@@ -196,8 +196,8 @@ fn sync_slices(
             protocol: Some("TCP".into()),
             ..Default::default()
         };
-        let mut group = Group::new(family, vec![port]);
-        group.add(Endpoint {
+        let mut group_for_node = Group::new(family, vec![port]);
+        group_for_node.add(Endpoint {
             addresses: vec![api.ip().to_string()],
             conditions: Some(EndpointConditions {
                 ready: Some(true),
@@ -206,7 +206,7 @@ fn sync_slices(
             node_name: name.clone(),
             ..Endpoint::default()
         });
-        group
+        group_for_node
     };
     let cluster_ip = service
         .spec
@@ -221,7 +221,7 @@ fn sync_slices(
         labels: BTreeMap::new(),
         required_families: vec![if is_ipv6 { "IPv6" } else { "IPv4" }],
     };
-    owner.sync(cache, nodes.iter().map(group).collect(), outcome);
+    owner.sync(cache, nodes.iter().map(group_for_node).collect(), outcome);
 }
 
 #[cfg(test)]

@@ -44,8 +44,8 @@ const FIRST_READ_DELAY: Duration = Duration::from_secs(1);
 /// The CPU time of a pod younger than this counts only once the pod is ready, because programs are busy when they
 /// start. Kubernetes' `--horizontal-pod-autoscaler-cpu-initialization-period`.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_mins(5);
-/// An unready pod whose readiness last changed within this time after its start has never been ready. Kubernetes'
-/// `--horizontal-pod-autoscaler-initial-readiness-delay`.
+/// If an unready pod's readiness last changed within this time after its start, the pod counts as never having been
+/// ready. Kubernetes' `--horizontal-pod-autoscaler-initial-readiness-delay`.
 const INITIAL_READINESS_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// The controller of HorizontalPodAutoscalers.
@@ -57,7 +57,7 @@ struct Target {
     replicas: i32,
     current_replicas: i32,
     selector: Labels,
-    /// The workload's selector.
+    /// The same selector as `selector`, in the API's format.
     labels: LabelSelector,
     /// Makes the request that sets its size.
     scale_request: fn(&ObjectKey, i32) -> Request,
@@ -66,7 +66,7 @@ struct Target {
 /// The result of one metric.
 struct Measured {
     proposal: Proposal,
-    /// `cpu resource utilization (percentage of request)`.
+    /// The metric's name in messages, such as `cpu resource utilization (percentage of request)`.
     name: String,
     status: Value,
 }
@@ -283,7 +283,7 @@ fn decide_replicas(
         set_condition(status, "ScalingActive", false, "ScalingDisabled", why, now);
         return String::new();
     }
-    for (is_outside, bound, why) in [
+    for (is_out_of_bounds, bound, why) in [
         (
             current > bounds.max,
             bounds.max,
@@ -295,7 +295,7 @@ fn decide_replicas(
             "Current number of replicas below Spec.MinReplicas",
         ),
     ] {
-        if is_outside {
+        if is_out_of_bounds {
             status.desired_replicas = bound;
             return why.to_owned();
         }
@@ -366,7 +366,7 @@ fn measure(
     Some((largest.proposal.replicas, name))
 }
 
-/// The proposal of one metric. The error is the reason and the message of the condition.
+/// Computes the replica count that a CPU or memory metric proposes. An error holds a condition's reason and message.
 fn measure_resource(
     cache: &Cache,
     metric: &MetricSpec,
@@ -437,7 +437,7 @@ fn measure_resource(
     })
 }
 
-/// The amount of a resource as it is compared: thousandths of CPUs, or bytes.
+/// Parses an amount of a resource into millicores for CPU, or bytes for memory.
 fn parse_amount(resource: &str, text: &str) -> Option<u64> {
     let quantity = Quantity::parse(text).ok()?;
     Some(if resource == "cpu" {

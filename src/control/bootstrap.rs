@@ -39,8 +39,8 @@ const SERVICE_CIDR: &str = "kubernetes";
 /// The controller of these objects. Its keys are namespaces.
 #[derive(Debug)]
 pub struct Bootstrap {
-    /// The ranges of a new cluster's Services. They are stored in the ServiceCIDR `kubernetes`, so later leaders use
-    /// the same.
+    /// The address ranges for the Services of a new cluster. They are stored in the ServiceCIDR `kubernetes`, so later
+    /// leaders use the same ranges.
     pub service_ranges: Vec<String>,
     /// The authority of the API's certificates, if there is one.
     pub root_ca: RootCa,
@@ -104,8 +104,8 @@ impl Controller for Bootstrap {
                 "metadata": {"name": SERVICE_CIDR},
                 "spec": {"cidrs": self.service_ranges},
             });
-            // No pod can be created before the ServiceCIDR either. So it can record, for all new pods, whether this
-            // cluster issues tokens.
+            // Pods cannot be created before the ServiceCIDR either. So an annotation on the ServiceCIDR can tell all new
+            // pods whether this cluster issues tokens.
             if self.root_ca.exists() {
                 range["metadata"]["annotations"] = json!({TOKENS_ANNOTATION: "true"});
             }

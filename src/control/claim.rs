@@ -53,8 +53,8 @@ impl Claims for ReplicationController {
     }
 }
 
-/// How many objects are checked in one batch for whether they want to adopt an object. With the longest selectors a
-/// batch takes some milliseconds.
+/// The maximum number of possible owners whose selectors are checked against an orphan in one batch. With the longest
+/// selectors, a batch takes a few milliseconds.
 const CANDIDATES_MAX: usize = 500;
 
 /// Keys of the `T` objects that manage a changed object, or did so before.
@@ -62,7 +62,8 @@ pub(crate) fn managers<T: Resource>(change: &Change) -> Vec<ObjectKey> {
     owners_matching::<T>(change, |owner| owner.controller)
 }
 
-/// Keys of the `T` objects that own a changed object, managing it or not, or did so before.
+/// Keys of the `T` objects that own a changed object, or owned it before. This includes owners that are not its
+/// controller.
 pub(crate) fn owners<T: Resource>(change: &Change) -> Vec<ObjectKey> {
     owners_matching::<T>(change, |_| true)
 }
@@ -84,7 +85,8 @@ pub(crate) fn is_orphan<D: Cached>(change: &Change, cache: &Cache) -> bool {
     change.prefix == D::PREFIX && object.is_some_and(|o| controller_of(o.meta()).is_none())
 }
 
-/// The `T` objects that want to adopt a `D`, among the next [`CANDIDATES_MAX`] in its namespace after `last`.
+/// Finds the `T` objects whose selector matches the orphan `D` with this key. Checks at most [`CANDIDATES_MAX`] objects
+/// in the orphan's namespace, starting after `last`.
 pub(crate) fn adopters<T: Claims, D: Cached>(
     key: &ObjectKey,
     cache: &Cache,
@@ -156,8 +158,8 @@ impl<'a> ControllerRefManager<'a> {
         self.selector.has_requirement_on(label)
     }
 
-    /// Returns the objects that this one owns and whose labels match. Releases owned objects that no longer match, and
-    /// adopts matching objects that have no controller and that `may_adopt` allows.
+    /// Returns the objects that this manager owns and whose labels match its selector. Releases owned objects that no
+    /// longer match. Adopts each matching object without a controller, if `may_adopt` allows it.
     pub(crate) fn claim<'c, T: Cached>(
         &self,
         cache: &'c Cache,

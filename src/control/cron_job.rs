@@ -249,7 +249,7 @@ impl<'a> Reconciliation<'a> {
         }
     }
 
-    /// Starts the Job for the last due time, if it has not been started, and asks to be called at the next one.
+    /// Starts the Job for the last due time, unless it was already started. Requeues the CronJob for the next due time.
     fn start_due_job(&mut self) {
         let zone = self.spec.time_zone.as_deref();
         let zone = zone.map_or(Some(TimeZone::UTC), time_zone);

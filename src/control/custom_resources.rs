@@ -1,8 +1,8 @@
 //! Deletes all objects of a custom resource whose definition is being deleted, then lets the deletion of the definition
 //! finish. The write path rejects new objects during that time, so their number only falls.
 //!
-//! When a definition is deleted, its names become free for other definitions. This controller triggers a new check of
-//! their names.
+//! When a definition is deleted, its names become free for other definitions. This controller then triggers a new name
+//! check for each definition that is not established yet.
 
 use jiff::Timestamp;
 use rand::RngCore;
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn custom_objects_own_and_are_owned() {
+    fn garbage_collection_follows_the_owners_of_custom_objects() {
         let mut world = World::new();
         define(&mut world, "frogs", "Frog");
         let owner = |name: &str, uid: &str| json!([{"apiVersion": "example.com/v1", "kind": "Frog", "name": name, "uid": uid, "blockOwnerDeletion": true}]);

@@ -1,5 +1,5 @@
-//! Drops the rights of a process in a container: limits, capabilities, system calls, user. The first process and
-//! commands of `exec` use the same code.
+//! Drops the rights of a process in a container: sets its limits, capabilities, seccomp filter and user. This code is
+//! used both for the container's first process and for commands started by `kubectl exec`.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -66,11 +66,11 @@ pub(super) fn chown_stdio(owner: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Drops all rights that the configuration does not grant. The seccomp filter is loaded before the user changes: later
-/// it would need `no_new_privs`, which breaks `sudo`.
+/// Drops all rights that the configuration does not grant. The seccomp filter is loaded before the user changes. After
+/// that change, loading the filter would need `no_new_privs`, which breaks `sudo`.
 pub(super) fn confine(config: &Config) -> Result<(), Failure> {
     set_rlimits(config)?;
-    let kept = drop_capabilities(&config.process.capabilities.bounding)?;
+    let kept_capabilities = drop_capabilities(&config.process.capabilities.bounding)?;
     if config.process.no_new_privileges {
         rustix::thread::set_no_new_privs(true).context(|| "cannot set no_new_privs".to_owned())?;
     }
@@ -93,12 +93,12 @@ pub(super) fn confine(config: &Config) -> Result<(), Failure> {
         rustix::thread::set_thread_res_uid(uid, uid, uid)
     };
     become_user().context(|| format!("cannot become user {}:{}", user.uid, user.gid))?;
-    restrict_capabilities(kept).context(|| "cannot give up capabilities".to_owned())
+    restrict_capabilities(kept_capabilities).context(|| "cannot give up capabilities".to_owned())
 }
 
-/// Drops all capabilities except `kept` before `exec`, because `exec` resolves the program's path with the caller's
-/// capabilities. With `SYS_PTRACE` it could reach the host's files through `/proc/<pid>/root` of another container
-/// that is starting in the same pid namespace.
+/// Drops all capabilities except `kept`. This must happen before `exec`, because `exec` resolves the program's path
+/// with the caller's capabilities. With `SYS_PTRACE`, that path could lead to the host's files: through
+/// `/proc/<pid>/root` of another container that is starting in the same pid namespace.
 fn restrict_capabilities(kept: CapabilitySet) -> Result<(), Errno> {
     let remaining = rustix::thread::capabilities(None)?.permitted & kept;
     let sets = CapabilitySets {
@@ -134,7 +134,8 @@ fn set_rlimits(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Removes all other capabilities from the bounding set: then not even root has them after exec. Returns the kept ones.
+/// Removes all capabilities except `kept` from the bounding set, so that even root lacks them after `exec`. Returns
+/// `kept` as a set.
 fn drop_capabilities(kept: &[String]) -> Result<CapabilitySet, Failure> {
     let mut numbers = Vec::new();
     for name in kept {

@@ -20,7 +20,7 @@ use crate::oci::{Config, NamespaceKind};
 use crate::processes::set_oom_score;
 use crate::wire::Wire;
 
-/// The command. It is sent as a file because it may be longer than a message.
+/// The command to run. It is sent as a file because it may exceed the size limit of a [`Wire`] message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Command {
     pub(crate) args: Vec<String>,
@@ -29,7 +29,7 @@ pub(crate) struct Command {
     pub(crate) terminal: bool,
 }
 
-/// Messages of the helper about the command, in this order.
+/// The reports that the helper (the process that runs this module) sends about the command, in this order.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ExecReport {
     /// The command is running. If it has a terminal, the master side comes with this message.
@@ -65,7 +65,7 @@ fn start(
     wire: &Wire,
 ) -> Result<std::process::Child, Failure> {
     let mut files = files.into_iter();
-    let request_file = files.next().context_none("no command")?;
+    let request_file = files.next().or_setup_failure("no command")?;
     let request: Command = serde_json::from_reader(std::fs::File::from(request_file))
         .context(|| "cannot read the command".to_owned())?;
     let (mut config, _) = bundle::read_config_and_plan(directory)
@@ -78,7 +78,7 @@ fn start(
     let mut command = command(&request.args, &config.process.env);
     let mut terminal_master = None;
     if request.terminal {
-        // Already inside the user namespace, if there is one, where root is 0.
+        // This process has already entered the user namespace, if there is one. So root's id is 0 here.
         let opened = terminal::open(config.process.user.uid, 0);
         let (master, slave) = opened.context(|| "cannot make a terminal".to_owned())?;
         let clone_slave = || {
@@ -93,7 +93,7 @@ fn start(
         kagero_system_calls::give_terminal(&mut command);
         terminal_master = Some(master);
     } else {
-        let mut next_file = || files.next().context_none("no standard files");
+        let mut next_file = || files.next().or_setup_failure("no standard files");
         command
             .stdin(next_file()?)
             .stdout(next_file()?)
@@ -104,7 +104,7 @@ fn start(
     let child = command
         .spawn()
         .map_err(|error| cannot_execute(&request.args[0], &error))?;
-    // Close our copies of its output: the reader waits until all copies are closed.
+    // Close our copies of the command's output files: the reader sees the end only when all copies are closed.
     command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -115,12 +115,12 @@ fn start(
     Ok(child)
 }
 
-trait ContextNone<T> {
-    fn context_none(self, message: &str) -> Result<T, Failure>;
+trait OrSetupFailure<T> {
+    fn or_setup_failure(self, message: &str) -> Result<T, Failure>;
 }
 
-impl<T> ContextNone<T> for Option<T> {
-    fn context_none(self, message: &str) -> Result<T, Failure> {
+impl<T> OrSetupFailure<T> for Option<T> {
+    fn or_setup_failure(self, message: &str) -> Result<T, Failure> {
         self.ok_or_else(|| Failure::Setup(message.to_owned()))
     }
 }
@@ -140,7 +140,7 @@ fn set_environment(config: &mut Config, extra_env: &[(String, String)]) {
 fn enter_container(directory: &Path, config: &Config) -> Result<(), Failure> {
     let running: Option<Running> = bundle::read(directory, bundle::PROCESS)
         .context(|| "cannot read the container's process".to_owned())?;
-    let running = running.context_none("the container does not run")?;
+    let running = running.or_setup_failure("the container does not run")?;
     let process = running.process.open();
     let process = process.map_err(|_| Failure::Setup("the container does not run".to_owned()))?;
     Cgroup::at(&config.linux.cgroups_path)

@@ -85,8 +85,8 @@ fn open_or_create(
     Err(Errno::LOOP)
 }
 
-/// Opens a mount point. Refuses those in `/proc`, also behind links of the image: a mount there could replace files
-/// that confine the container (CVE-2019-16884).
+/// Opens a mount point. Refuses a mount point in `/proc`, even if a link in the image leads there. A mount in `/proc`
+/// could replace files that confine the container (CVE-2019-16884).
 fn open_mount_point(
     root: &OwnedFd,
     path: &str,
@@ -104,8 +104,8 @@ fn is_proc(file_system: rustix::fs::StatFs) -> bool {
     file_system.f_type as u64 == PROC_MAGIC
 }
 
-/// Links of the image are followed within its root.
-fn in_root() -> ResolveFlags {
+/// The flags for resolving a path so that links in the image cannot lead out of the container's root.
+fn within_root() -> ResolveFlags {
     ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS
 }
 
@@ -119,7 +119,7 @@ pub(super) fn mount_all(
     for mount in &config.mounts {
         let error_context = || format!("cannot mount {} ({})", mount.destination, mount.kind);
         match mount.kind.as_str() {
-            // The owners of an image's files were shifted with its layers.
+            // No user namespace is passed: the file owners were already mapped when the image's layers were mounted.
             "bind" if is_image_volume(config, plan, mount) => {
                 bind_mount(root, mount, None).context(error_context)?;
             }
@@ -141,7 +141,7 @@ pub(super) fn mount_all(
                     root,
                     &mount.destination,
                     Create::Directory,
-                    in_root() | link_flags,
+                    within_root() | link_flags,
                 );
                 attach(detached_mount, target.context(error_context)?).context(error_context)?;
                 // Do this before a volume can be mounted over `/dev`, or the devices would be created in the volume.
@@ -151,7 +151,7 @@ pub(super) fn mount_all(
             }
         }
     }
-    open_or_create(root, &config.process.cwd, Create::Directory, in_root())
+    open_or_create(root, &config.process.cwd, Create::Directory, within_root())
         .context(|| format!("cannot make the working directory {:?}", config.process.cwd))?;
     mask_paths(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
     if config.root.readonly {
@@ -194,7 +194,7 @@ fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<Owne
         }
     }
     if kind == "tmpfs" {
-        // Root in the user namespace owns it.
+        // The owner of the tmpfs is root of the user namespace.
         fsconfig_set_string(&fs_context, "uid", root_user.to_string())?;
         fsconfig_set_string(&fs_context, "gid", root_user.to_string())?;
         if mount.destination == "/dev" {
@@ -228,13 +228,13 @@ fn bind_mount(root: &OwnedFd, mount: &Mount, user_namespace: Option<&OwnedFd>) -
     } else {
         Create::File
     };
-    let target = open_mount_point(root, &mount.destination, create, in_root())?;
+    let target = open_mount_point(root, &mount.destination, create, within_root())?;
     Ok(attach(tree, target)?)
 }
 
 /// Mounts the container's own cgroups, where programs read their limits.
 fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
-    let target = open_or_create(root, &mount.destination, Create::Directory, in_root())?;
+    let target = open_or_create(root, &mount.destination, Create::Directory, within_root())?;
     let new_mount = |kind: &str, options: &[&str]| {
         let all_options = mount
             .options
@@ -250,7 +250,7 @@ fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
     if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
         return Ok(attach(new_mount("cgroup2", &[])?, target)?);
     }
-    // Version 1: a directory for each tree, named as on the host.
+    // cgroup v1: create a directory for each controller, with the same name as on the host.
     let writable = Mount {
         options: ["nosuid", "nodev", "noexec", "mode=755"]
             .map(str::to_owned)
@@ -268,11 +268,11 @@ fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
             controller,
             OFlags::PATH | OFlags::CLOEXEC,
             Mode::empty(),
-            in_root(),
+            within_root(),
         )?;
         match new_mount("cgroup", &[controller]) {
             Ok(tree) => attach(tree, mount_point)?,
-            // Mounted on the host together with another one, like `cpu,cpuacct`.
+            // The host has mounted this controller together with another controller, as in `cpu,cpuacct`.
             Err(error) if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {}
             Err(error) => return Err(error),
         }
@@ -309,11 +309,11 @@ pub(crate) fn open_null_input() -> io::Result<OwnedFd> {
 
 /// Fills an empty `/dev`.
 fn populate_dev(root: &OwnedFd) -> io::Result<()> {
-    let dev = open_or_create(root, "dev", Create::Nothing, in_root())?;
+    let dev = open_or_create(root, "dev", Create::Nothing, within_root())?;
     for name in DEVICES {
         attach(
             clone_host_device(name)?,
-            open_or_create(&dev, name, Create::File, in_root())?,
+            open_or_create(&dev, name, Create::File, within_root())?,
         )?;
     }
     for (name, target) in LINKS {
@@ -325,7 +325,7 @@ fn populate_dev(root: &OwnedFd) -> io::Result<()> {
 /// Mounts over the masked paths, which a container must not read.
 fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
     for path in &config.linux.masked_paths {
-        let masked_path = match open_or_create(root, path, Create::Nothing, in_root()) {
+        let masked_path = match open_or_create(root, path, Create::Nothing, within_root()) {
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             masked_path => masked_path?,
         };

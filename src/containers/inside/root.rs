@@ -1,5 +1,5 @@
-//! Mounts a container's root: an overlay of the image's layers and a writable one. For a user namespace the layers are
-//! mounted with shifted owners.
+//! Mounts a container's root: an overlay of the image's layers and a writable layer. If the container has a user
+//! namespace, the layers are mounted with shifted owners: each file owner is mapped to a user of that namespace.
 
 use std::ffi::CString;
 use std::fs;
@@ -68,7 +68,7 @@ pub(super) fn mount(
         .rev()
         .map(|number| number.to_string())
         .collect();
-    // Nothing in the writable layer outlives the container, so nothing of it needs to reach a disk (`volatile`).
+    // The writable layer is deleted with the container, so it never needs to be synced to disk (`volatile`).
     let options = format!(
         "lowerdir={},upperdir=../{UPPER},workdir=../{WORK},volatile",
         lower.join(":")
@@ -135,14 +135,14 @@ fn mount_layer(
     Ok(attach(tree, open_path(mount_point)?)?)
 }
 
-/// Mounts the files of an image where volumes are prepared: an overlay of its layers without a writable one.
+/// Mounts an image volume in the `VOLUMES` directory, as a read-only overlay of the image's layers.
 fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io::Result<()> {
     let name = |part: &str| format!("{}.{part}", image.number);
     let create_directory = |part: &str| {
         let path = Path::new(VOLUMES).join(name(part));
         fs::create_dir(&path).map(|()| path)
     };
-    // The kernel wants at least two layers, so there is an empty one above them.
+    // The kernel requires at least two layers, so add an empty layer on top.
     create_directory("empty")?;
     let mut options = format!("lowerdir={}", name("empty"));
     for (number, layer) in image.layers.iter().enumerate().rev() {
@@ -150,14 +150,14 @@ fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io
         mount_layer(layer, &create_directory(&number)?, user_namespace)?;
         options = format!("{options}:{}", name(&number));
     }
-    let merged = create_directory("all")?;
+    let overlay_path = create_directory("all")?;
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
-    mount_overlay(VOLUMES, &merged, flags, options)?;
-    let source = open_beneath(&merged, &Path::new(".").join(&image.path))?;
+    mount_overlay(VOLUMES, &overlay_path, flags, options)?;
+    let source = open_beneath(&overlay_path, &Path::new(".").join(&image.path))?;
     mount_at(&source, &Path::new(VOLUMES).join(image.number.to_string()))
 }
 
-/// Opens a path below a directory. Links that lead out of it are refused, also if they are created meanwhile.
+/// Opens a path below a directory. Refuses links that lead out of the directory, even links created during the call.
 fn open_beneath(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
     let directory = open_path(directory)?;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
@@ -202,7 +202,7 @@ pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             Err(error) => return Err(error.into()),
         };
-        // A removed file is a device node in its layer. Other devices of an image must not even be opened.
+        // A layer marks a deleted file with a device node. Real device nodes in an image must not be opened either.
         if !FileType::from_raw_mode(rustix::fs::fstat(&path_fd)?.st_mode).is_file() {
             break;
         }

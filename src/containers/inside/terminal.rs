@@ -1,7 +1,8 @@
 //! Terminals for containers. They are created in the container's own `/dev/pts`, so that `tty` and `screen` find them.
 //!
-//! `/dev` may be a volume that another container changes meanwhile. So no link is followed there, and the console is
-//! mounted from one open file to another. With a path, an attacker could get `/proc` mounted instead (CVE-2025-52565).
+//! `/dev` may be a volume that another container changes at the same time. So this module follows no link in `/dev`,
+//! and mounts the console by file descriptors, not by paths. If a path were used, an attacker could redirect it so that
+//! a part of `/proc` is mounted instead (CVE-2025-52565).
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -15,7 +16,7 @@ use super::root::attach;
 use super::{Context, Failure, Report};
 use crate::wire::Wire;
 
-/// The group that may write to terminals (`tty`), as `/dev/pts` is mounted.
+/// The group that may write to terminals (`tty`). It matches the `gid` mount option of `/dev/pts`.
 const TTY_GROUP: u32 = 5;
 
 /// Creates a terminal that a user owns. Returns the master side and the program's side.

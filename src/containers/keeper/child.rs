@@ -28,7 +28,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// The maximum number of chunks copied after a container has ended. That is more than the largest pipe that users can
 /// create (1 MiB).
 const LAST_CHUNKS_MAX: usize = 32;
-/// How long the keeper waits for a child that was stopped before exec. It serves no other container meanwhile.
+/// How long the keeper waits for a child that a signal stopped before `exec`. The keeper is blocked during this time.
 const STOPPED_CHILD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An output of a container.
@@ -68,7 +68,7 @@ struct Output {
 #[derive(Debug)]
 pub(super) struct Child {
     pub(super) directory: PathBuf,
-    /// Read when the process started: its start time cannot be read any more once it was waited for.
+    /// The pid and start time. They are read at the start, because they cannot be read after the process is reaped.
     process: Process,
     /// Readable once the process has ended.
     pub(super) pidfd: OwnedFd,
@@ -76,10 +76,10 @@ pub(super) struct Child {
     pub(super) reports: Option<Wire>,
     /// The client that waits for the start.
     pub(super) client: Option<Wire>,
-    /// Clients that wait for the end: their connections close with this record.
+    /// The clients that wait for the container's end. Their connections close when this `Child` is dropped.
     pub(super) waiters: Vec<Wire>,
     pub(super) failure: Option<Failure>,
-    /// An earlier keeper started it.
+    /// Whether an earlier keeper started the container.
     pub(super) is_adopted: bool,
     /// The process is another OCI runtime that has not exited yet.
     pub(super) is_runtime: bool,
@@ -196,10 +196,10 @@ impl Child {
             .map(|output| (output.stream, &output.file))
     }
 
-    pub(super) fn output(&self, wanted: Stream) -> Option<&OwnedFd> {
+    pub(super) fn output(&self, wanted_stream: Stream) -> Option<&OwnedFd> {
         let mut outputs = self.outputs();
         outputs
-            .find(|(stream, _)| *stream == wanted)
+            .find(|(stream, _)| *stream == wanted_stream)
             .map(|(_, file)| file)
     }
 
@@ -240,7 +240,7 @@ impl Child {
         }
     }
 
-    /// Copies available output to the log and to attached clients. Returns the file once it has ended.
+    /// Copies available output to the log and to attached clients. Returns the output's file when that output has ended.
     pub(super) fn copy_output(&mut self, stream: Stream) -> Option<OwnedFd> {
         let index = self
             .outputs
@@ -295,8 +295,8 @@ impl Child {
         Ok((outputs, files))
     }
 
-    /// Another OCI runtime has exited: reads the first process's pid from its pid file, or why there is none from its
-    /// log.
+    /// Called when an external OCI runtime has exited. Reads the pid of the container's first process from the runtime's
+    /// pid file. If the runtime failed, reads the reason from the runtime's log.
     pub(super) fn take_process_of_runtime(&mut self, code: Option<i32>) -> Result<i32, Failure> {
         if code != Some(0) {
             let log = fs::read_to_string(self.directory.join(RUNTIME_LOG)).unwrap_or_default();
@@ -309,7 +309,7 @@ impl Child {
             .parse()
             .map_err(|_| Failure::Setup("the OCI runtime named no process".to_owned()))?;
         self.is_runtime = false;
-        // It may have ended already. No process has the start time 0.
+        // If the process has already ended, use the start time 0, which matches no real process.
         self.process = Process::of(pid).unwrap_or(Process {
             pid,
             start_ticks: 0,

@@ -23,7 +23,7 @@ pub(super) struct Lines {
 impl Lines {
     /// Appends entries for these bytes to `entries`.
     pub(super) fn push(&mut self, name: &str, bytes: &[u8], now: Timestamp, entries: &mut Vec<u8>) {
-        // Format the time only once: the bytes may be 65,536 empty lines, and all other containers wait meanwhile.
+        // Format the time only once. `bytes` may hold 65,536 empty lines, and all other containers wait for this call.
         let prefix = prefix(name, now);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.unfinished.extend_from_slice(piece);
@@ -181,7 +181,7 @@ mod tests {
     fn many_empty_lines_take_little_time() {
         let now = Timestamp::now();
         let lines = vec![b'\n'; 64 << 10];
-        let fastest = |work: &dyn Fn()| {
+        let shortest_time = |work: &dyn Fn()| {
             let times = (0..5).map(|_| {
                 let began = std::time::Instant::now();
                 work();
@@ -189,15 +189,15 @@ mod tests {
             });
             times.min()
         };
-        let push_time = fastest(&|| {
+        let push_time = shortest_time(&|| {
             let mut entries = Vec::new();
             Lines::default().push("stdout", &lines, now, &mut entries);
             assert!(entries.ends_with(b" stdout F \n"));
         });
-        let format_time = fastest(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));
+        let format_time = shortest_time(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));
         assert!(
             push_time < format_time,
-            "{push_time:?}, the times alone {format_time:?}"
+            "pushing the lines ({push_time:?}) should be faster than formatting a time for each line ({format_time:?})"
         );
     }
 

@@ -25,7 +25,7 @@ fn to_io_result(result: libc::c_long) -> io::Result<()> {
 ///
 /// An inherited open directory is a way out of a container (CVE-2024-21626).
 pub fn close_other_files_on_exec() -> io::Result<()> {
-    // SAFETY: three numbers go in. No file is closed now, so no owner of one is left with a wrong number.
+    // SAFETY: the arguments are plain numbers. The call closes no file now, so all owned descriptors stay valid.
     to_io_result(unsafe {
         libc::syscall(
             libc::SYS_close_range,
@@ -58,8 +58,8 @@ struct Program {
 
 /// Filters all further system calls of this thread and of what it executes (`seccomp`, Linux 3.17).
 ///
-/// Unlike the safe crates, this does not set `no_new_privs`, which would break `sudo` and `ping` in an image. The caller
-/// needs `CAP_SYS_ADMIN`, or `no_new_privs`.
+/// Crates with a safe seccomp API also set `no_new_privs`, which breaks `sudo` and `ping` in an image. This function
+/// does not set it. The caller needs `CAP_SYS_ADMIN`, or must set `no_new_privs` itself.
 pub fn filter_system_calls(program: &[Instruction]) -> io::Result<()> {
     let Ok(length) = program.len().try_into() else {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -93,7 +93,7 @@ struct LoadProgram {
     flags: u32,
 }
 
-/// The same for the command to attach one.
+/// The kernel's `union bpf_attr` for the command that attaches a program.
 #[repr(C)]
 struct AttachProgram {
     target: u32,
@@ -109,7 +109,7 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
     const ATTACH: libc::c_int = 8; // BPF_PROG_ATTACH
     const KIND: u32 = 15; // BPF_PROG_TYPE_CGROUP_DEVICE
     const ATTACH_TYPE: u32 = 6; // BPF_CGROUP_DEVICE
-    const ALLOW_MULTI: u32 = 2; // BPF_F_ALLOW_MULTI: the groups above may have theirs
+    const ALLOW_MULTI: u32 = 2; // BPF_F_ALLOW_MULTI: parent cgroups may have programs too
     let load = LoadProgram {
         kind: KIND,
         length: u32::try_from(program.len()).map_err(io::Error::other)?,
@@ -157,7 +157,7 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
 #[derive(Clone, Copy, Debug, Default)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "attributes that exclude nothing"
+    reason = "the attributes are independent of each other"
 )]
 pub struct MountChange<'a> {
     /// The mount is read-only.
@@ -232,7 +232,7 @@ pub fn auto_reap_children() -> io::Result<()> {
     Ok(())
 }
 
-/// The command gets a session of its own, with its standard input as the terminal that controls it.
+/// Makes the command start a new session, with its standard input as the controlling terminal.
 pub fn give_terminal(command: &mut Command) {
     // SAFETY: between fork and exec there are two system calls, and nothing is allocated.
     unsafe {

@@ -11,7 +11,7 @@ mod debian_kernel {
 
     use crate::common::{Node, TIMEOUT, shell};
 
-    fn admin(script: &str) -> ContainerDescription {
+    fn with_sys_admin(script: &str) -> ContainerDescription {
         ContainerDescription {
             capabilities_add: vec!["SYS_ADMIN".to_owned()],
             ..shell(script)
@@ -36,11 +36,11 @@ mod debian_kernel {
         let app_armor = load_app_armor().unwrap();
         assert!(app_armor.is_some(), "this kernel has no AppArmor");
         let node = Node::new();
-        let output = node.run("free", &admin(ATTEMPTS_SCRIPT)).1;
+        let output = node.run("free", &with_sys_admin(ATTEMPTS_SCRIPT)).1;
         assert_eq!(output, "unconfined\nmounted\nwritten\nallowed\n");
         let confined = ContainerDescription {
             app_armor: app_armor.clone(),
-            ..admin(ATTEMPTS_SCRIPT)
+            ..with_sys_admin(ATTEMPTS_SCRIPT)
         };
         let output = node.run("confined", &confined).1;
         assert_eq!(output, format!("{CONFINED}allowed\n"));
@@ -115,7 +115,7 @@ mod debian_kernel {
         assert_eq!(read_cgroup_file(&node, "modest/cpu.max"), "50000 100000");
     }
 
-    /// The device is the kernel's log.
+    /// The test uses the kernel's log (device 1:11) as the forbidden device.
     #[test]
     #[ignore = "needs tests/debian-kernel"]
     fn devices_are_refused_with_cgroup_v2() {
@@ -123,7 +123,7 @@ mod debian_kernel {
         let script = "mount -t tmpfs none /tmp && mknod /tmp/log c 1 11 && echo made
             (: >/tmp/log) 2>/dev/null && echo opened
             mknod /tmp/null c 1 3 && echo x >/tmp/null && echo written";
-        assert_eq!(node.run("admin", &admin(script)).1, "made\nwritten\n");
+        assert_eq!(node.run("admin", &with_sys_admin(script)).1, "made\nwritten\n");
         assert_eq!(read_cgroup_file(&node, "admin/cgroup.type"), "domain");
         let privileged = ContainerDescription {
             privileged: true,

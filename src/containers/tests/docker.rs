@@ -1,7 +1,7 @@
 //! Runs the same commands in a container of Docker and in one of Kagero. Their output must be the same.
 //!
-//! Kagero is stricter on purpose in two points, which are left out: device nodes that a container makes cannot be
-//! opened, not even of `/dev/null`, and `/sys/fs/cgroup` is read-only.
+//! Kagero is deliberately stricter in two ways, which this test does not compare. A container cannot open a device node
+//! that it has created, not even a copy of `/dev/null`. And `/sys/fs/cgroup` is read-only.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 

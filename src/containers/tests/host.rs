@@ -16,7 +16,8 @@ use kagero_system_calls::{Instruction, filter_system_calls};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-/// `LAYERS_MAX` of `kagero-images`, and the correction that its store may add to each layer but the lowest.
+/// The most layers that an image can have: `LAYERS_MAX` of `kagero-images`, plus the correction layer that the image
+/// store may add for each layer except the lowest.
 const LAYERS: usize = 250 + 249;
 
 /// The kernel takes at most a page of options, and that includes the names of all layers.
@@ -86,7 +87,7 @@ fn start_error(node: &Node) -> String {
 
 /// This is the situation of a node that itself runs in a container.
 #[test]
-fn images_may_be_on_an_overlay_but_not_what_containers_write() {
+fn layers_may_be_on_an_overlay_but_the_writable_layer_may_not() {
     let node = Node::new();
     let _image = Overlay::over(&node.layers[0]);
     assert_eq!(node.run("reads", &shell("echo runs")).1, "runs\n");

@@ -22,7 +22,7 @@ use kagero_containers::{
 use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
-/// How long a test waits for what must not happen.
+/// How long a test waits to confirm that an event does not happen.
 const NO_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The environment variables that pass the node's settings to an `Agent` process.
@@ -32,7 +32,7 @@ const AGENT_ENV: [&str; 3] = [
     "KAGERO_TEST_IMAGE",
 ];
 
-/// An agent in a process of its own: one of the ignored tests of this file. It is killed when this is dropped.
+/// An agent process, which runs one of the ignored tests of this file. Dropping this value kills the process.
 struct Agent(Child, Lines<BufReader<ChildStdout>>);
 
 impl Agent {
@@ -153,7 +153,7 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     started.unwrap();
 }
 
-/// Removes the pod's containers and sandbox. Each must be either unchanged or no longer listed.
+/// Removes the pod's containers and sandbox. Checks that each one that is still listed is not half removed.
 fn remove_pod(containers: &Containers) {
     for container in containers.list().unwrap() {
         let has_code = matches!(container.state, State::Exited(exit) if exit.code == Some(7));
@@ -188,8 +188,8 @@ fn removing_agent() {
     println!("done");
 }
 
-/// The moments of the kills are spread over the time that an agent needs without a kill. A busy machine moves them, and
-/// then other steps are tested.
+/// The first round measures how long the agent needs. Each later round kills the agent at another moment within that
+/// time. On a busy machine the kills hit other steps, which is also a valid test.
 #[test]
 fn an_agent_may_be_killed_at_any_step() {
     const KILLS: u32 = 24;
@@ -240,7 +240,7 @@ fn a_container_does_not_inherit_the_keepers_score_and_limits() {
     const SCRIPT: &str = "cat /proc/self/oom_score_adj; ulimit -n";
     let node = Node::new();
     let keeper = keeper_pid(&node);
-    // Not every root may lower a score, so here the keeper has a higher one than the container.
+    // Even root may lack the right to lower an OOM score, so give the keeper a higher score than the container.
     let score = format!("/proc/{}/oom_score_adj", keeper.as_raw_nonzero());
     fs::write(score, "900").unwrap();
     let files = Rlimit {
@@ -354,14 +354,14 @@ fn exits_are_recorded_on_a_full_disk() {
     let reserved_file = disk.0.join("without-room/exit.json.new");
     fs::remove_file(reserved_file).unwrap();
     fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("the disk is full again");
-    let let_exit = |id: &str| {
+    let make_exit = |id: &str| {
         let input = node.containers().attach(id, true).unwrap().stdin.unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
     };
-    let_exit("usual");
+    make_exit("usual");
     let exit = node.containers().wait("usual", TIMEOUT).unwrap();
     assert_eq!(exit.expect("the exit is recorded").code, Some(7));
-    let_exit("without-room");
+    make_exit("without-room");
     let exit = node
         .containers()
         .wait("without-room", NO_EVENT_TIMEOUT)

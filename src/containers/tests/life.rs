@@ -100,7 +100,7 @@ fn the_image_provides_defaults_for_the_description() {
 }
 
 #[test]
-fn command_that_cannot_run_says_why_and_leaves_nothing() {
+fn a_failed_start_reports_why_and_leaves_no_container() {
     let node = Node::new();
     let start = |user: &str, command: &[&str]| {
         let description = ContainerDescription {
@@ -236,7 +236,7 @@ fn a_group_shares_its_limits() {
 }
 
 #[test]
-fn a_sandbox_is_shared() {
+fn containers_of_a_sandbox_share_network_and_memory() {
     let node = Node::new();
     let description = SandboxDescription {
         hostname: "web-1".to_owned(),
@@ -293,7 +293,7 @@ fn the_containers_of_a_sandbox_can_share_their_processes() {
             &name("web"),
             &in_sandbox("/bin/sleep 1000 & echo $$ >/dev/shm/pid; exec /bin/sleep 2000"),
         );
-        // The pause process shows nothing of the host, and what a first process leaves behind ends with its container.
+        // Check that the pause process exposes no host files, and that leftover processes end with their container.
         let inspector = "cat /proc/1/comm; ls -A /proc/1/root/ && echo empty; \
             sleeps() { grep -lx sleep /proc/[0-9]*/comm 2>/dev/null | wc -l; }; \
             until [ $(sleeps) = 2 ]; do usleep 10000; done; \

@@ -1,4 +1,4 @@
-//! Tries to break out of a container from inside. There is a test for each way that once worked in some runtime.
+//! Tries to break out of a container from inside. Each test tries an attack that once worked in some runtime.
 
 mod common;
 
@@ -46,7 +46,7 @@ fn no_file_of_the_host_is_open_inside() {
 }
 
 #[test]
-fn rights_are_dockers_default() {
+fn default_rights_are_the_same_as_in_docker() {
     let node = Node::new();
     let status = "grep -E '^(CapInh|CapPrm|CapEff|CapBnd|CapAmb|NoNewPrivs|Seccomp):' /proc/self/status | tr -d '\\t'";
     let (_, output) = node.run("root", &shell(status));
@@ -159,7 +159,7 @@ fn the_host_cannot_be_changed() {
 #[test]
 fn the_hosts_null_device_cannot_be_changed_as_standard_input() {
     let node = Node::new();
-    // It has this mode already, so a failure of this test does no harm.
+    // `/dev/null` already has mode 666, so the host is not harmed if this test fails.
     let script = "cat; chmod 666 /proc/self/fd/0 2>/dev/null || echo refused";
     assert_eq!(node.run("first", &shell(script)).1, "refused\n");
     node.start("web", &shell("exec sleep 100"));
@@ -396,7 +396,7 @@ fn creating_a_terminal_follows_no_links() {
 }
 
 #[test]
-fn what_needs_the_hosts_users_is_refused_in_a_user_namespace() {
+fn a_user_namespace_refuses_unmapped_ids_and_privileged_containers() {
     let node = Node::new();
     let description = SandboxDescription {
         first_user: Some(300_000),
@@ -456,7 +456,7 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
     };
     node.wait_for_output("rootless", "0\n0\n0\n0\n 0 300000 65536\nready\n");
     assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), first);
-    // Volumes have the pod's own owners, so that its neighbours and successors can read them.
+    // Files in a volume are stored with the ids seen inside the pod, so that other pods can read them.
     assert_eq!(fs::metadata(volume.join("file")).unwrap().uid(), 0);
     let command = ["/bin/sh", "-c", "id -u; touch /tmp/new && echo done"]
         .map(str::to_owned)

@@ -120,8 +120,8 @@ pub(super) fn is_first_read_pending(
     needed.any(|query| !cache.outside_metrics().contains_key(&query))
 }
 
-/// The proposal of a metric; `None` if it does not come from another server. The error is the reason and the message of
-/// the condition.
+/// Computes the replica count that a metric proposes. Returns `None` if the metric does not come from another API
+/// server. An error holds the reason and the message for the condition `ScalingActive`.
 pub(super) fn measure(
     cache: &Cache,
     spec: &MetricSpec,
@@ -148,7 +148,7 @@ pub(super) fn measure(
     Some(measured.map_err(explain))
 }
 
-/// A wanted value in thousandths.
+/// Parses a metric's target value into thousandths of its unit.
 fn parse_millis(
     quantity: Option<&k8s_openapi::apimachinery::pkg::api::resource::Quantity>,
 ) -> Option<u64> {
@@ -194,7 +194,7 @@ fn measure_pods_metric(
     })
 }
 
-/// A metric with one value for all pods, or several that are added up.
+/// Measures an Object or External metric. Its value covers all pods together. Several readings are added up.
 fn measure_value_metric(
     spec: &MetricSpec,
     source: &Source<'_>,

@@ -1,4 +1,5 @@
-//! Limits how fast a workload grows and shrinks, by `spec.behavior` and the recent recommendations and changes.
+//! Limits how fast a workload grows and shrinks. The limits depend on `spec.behavior` and on the [`History`] of recent
+//! recommendations (the replica counts that the metrics asked for) and size changes.
 //!
 //! Kubernetes' controller keeps this history in memory. Here it is an annotation, so that the next leader continues
 //! with it. The annotation changes only when the recommendation changes.
@@ -172,7 +173,7 @@ impl History {
             .stabilization_window
             .max(bounds.rules(false).stabilization_window);
         let window_start = now.as_second() - longest_window.as_secs() as i64;
-        // The first entry holds until the second one.
+        // An entry is valid until the next entry starts. Drop the entries that ended before the window.
         while self
             .wanted
             .get(1)
@@ -286,9 +287,9 @@ impl History {
                 scaled as i32
             }
         });
-        // The policy that changes most counts, unless the one that changes least is asked for.
-        let takes_max = (rules.select_policy == "Min") != is_scale_up;
-        let allowed = if takes_max {
+        // Use the policy that allows the largest change, or the smallest change if `selectPolicy` is `Min`.
+        let should_use_max = (rules.select_policy == "Min") != is_scale_up;
+        let allowed = if should_use_max {
             allowed.max()
         } else {
             allowed.min()
@@ -327,7 +328,7 @@ mod tests {
 
     #[test]
     fn a_workload_grows_at_once_and_shrinks_after_the_window() {
-        // Twice as many, or four more, each 15 s.
+        // Every 15 s, the workload may double or grow by four pods, whichever is more.
         assert_eq!(sizes(json!({}), 1, &[30, 30, 30, 30]), [5, 10, 20, 20]);
         let mut recommendations = vec![2; 23];
         recommendations[1] = 4;
@@ -335,13 +336,13 @@ mod tests {
         assert_eq!(
             sizes[..20],
             [5; 20],
-            "five were wanted within the last five minutes"
+            "the size should stay 5 during the five-minute stabilization window"
         );
         assert_eq!(sizes[20..], [4, 4, 2]);
     }
 
     #[test]
-    fn behavior_sets_the_pace() {
+    fn the_behavior_field_limits_the_scaling_speed() {
         let shrink = |rules: Value| json!({ "scaleDown": rules });
         let at_once = json!({"stabilizationWindowSeconds": 0});
         assert_eq!(sizes(shrink(at_once), 16, &[1, 1]), [1, 1]);

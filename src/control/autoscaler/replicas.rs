@@ -51,7 +51,7 @@ impl Goal {
     }
 }
 
-/// The pods' usage in percent of their requests. `pods` has both numbers of each pod.
+/// The pods' usage in percent of their requests. `pods` holds `(used, requested)` for each pod.
 fn utilization(pods: &[(u64, u64)]) -> u64 {
     let (used, requested) = pods
         .iter()
@@ -98,7 +98,7 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
             proposal(replicas)
         });
     }
-    let assume = |pod: &&Sample| {
+    let with_assumed_usage = |pod: &&Sample| {
         let used = if ratio < 1.0 {
             goal.assumed_usage(pod)
         } else {
@@ -107,7 +107,7 @@ pub(super) fn propose(pods: &[Sample], current: i32, goal: Goal) -> Result<Propo
         (used, pod.requested)
     };
     let mut all_pods = measured.clone();
-    all_pods.extend(unmeasured.map(assume));
+    all_pods.extend(unmeasured.map(with_assumed_usage));
     if scales_up_with_starting {
         all_pods.extend(starting.iter().map(|pod| (0, pod.requested)));
     }
@@ -139,7 +139,7 @@ pub(super) fn replicas_for_value(value: u64, target: u64, current: i32, ready: u
     }
 }
 
-/// The number of replicas at which each one's share of a value equals the target. `existing` replicas share it now.
+/// The number of replicas at which `value / replicas` equals the target. `existing` is the current number of replicas.
 pub(super) fn replicas_for_average(value: u64, target: u64, existing: i32) -> i32 {
     let target = target.max(1) as f64;
     let replicas = value as f64 / target;

@@ -68,7 +68,7 @@ fn starts_a_job_at_each_due_time_and_remembers_it() {
 }
 
 #[test]
-fn after_a_long_absence_only_the_last_missed_job_starts() {
+fn after_a_long_outage_only_the_last_missed_job_starts() {
     let mut missed = world(json!({}));
     missed.pass(Duration::from_secs(3_600));
     missed.settle(&[&CronJobs]);

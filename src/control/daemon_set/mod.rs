@@ -1,7 +1,8 @@
-//! [`DaemonSets`] keeps one pod on each node that the template allows, and replaces them step by step when it changes.
+//! [`DaemonSets`] keeps one pod on each node that the template allows. When the template changes, the controller
+//! replaces the pods step by step.
 //!
-//! As in Kubernetes, each pod is made for one node, which a node affinity names, and the scheduler binds it. A node whose
-//! machine has a termination notice keeps its pod and gets no new one.
+//! As in Kubernetes, each pod has a node affinity for exactly one node, and the scheduler binds the pod. A termination
+//! notice announces that a machine will be shut down. A node with such a notice keeps its pod but gets no new pod.
 
 mod status;
 #[cfg(test)]
@@ -138,7 +139,7 @@ type OwnedPod<'a> = (&'a ObjectKey, &'a Arc<Pod>);
 #[derive(Default)]
 #[expect(
     clippy::struct_excessive_bools,
-    reason = "each is true or false for itself"
+    reason = "the flags are independent of each other"
 )]
 struct NodePods<'a> {
     /// The DaemonSet should have a pod on this node.
@@ -147,7 +148,7 @@ struct NodePods<'a> {
     may_stay: bool,
     /// The machine has a termination notice, so a new pod would have to end at once.
     has_termination_notice: bool,
-    /// Not being deleted; the oldest first.
+    /// The pods that are not being deleted, oldest first.
     pods: Vec<OwnedPod<'a>>,
     /// Whether another pod of the set is still ending here.
     has_terminating_pod: bool,
@@ -159,7 +160,7 @@ struct DaemonPods<'a> {
     key: &'a ObjectKey,
     set: &'a DaemonSet,
     spec: &'a DaemonSetSpec,
-    /// The label of pods that have the present template.
+    /// The value of `REVISION_LABEL` on pods that have the current template.
     hash: String,
     nodes: BTreeMap<&'a str, NodePods<'a>>,
     now: Timestamp,
@@ -242,7 +243,7 @@ impl<'a> DaemonPods<'a> {
         history::label(&pod.metadata) == self.hash
     }
 
-    /// Whether the pod is available. If only time is missing, asks for another reconciliation at that moment.
+    /// Whether the pod is available. If the pod only has to wait for `minReadySeconds`, requeues for that time.
     fn is_available(&self, pod: &Pod, outcome: &mut Outcome) -> bool {
         let seconds = self.spec.min_ready_seconds.unwrap_or_default();
         let min_ready = Duration::from_secs(u64::try_from(seconds).unwrap_or_default());
@@ -265,9 +266,9 @@ impl<'a> DaemonPods<'a> {
                 .iter()
                 .copied()
                 .partition(|(_, pod)| is_terminated(pod));
-            let wait = ended.iter().map(|(_, pod)| self.backoff_left(pod)).max();
-            if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
-                outcome.requeue_within(wait);
+            let backoff = ended.iter().map(|(_, pod)| self.backoff_left(pod)).max();
+            if let Some(backoff) = backoff.filter(|backoff| !backoff.is_zero()) {
+                outcome.requeue_within(backoff);
                 continue;
             }
             for (key, pod) in &ended {
@@ -278,7 +279,7 @@ impl<'a> DaemonPods<'a> {
                     control.delete(key, pod, Deletion::default(), outcome);
                 }
             } else if alive.is_empty() {
-                // The previous pod may still hold host ports, and a node must never have two.
+                // Wait until the previous pod is gone: it may still hold host ports, and a node must not have two pods.
                 if node_pods.should_run
                     && !node_pods.has_termination_notice
                     && !node_pods.has_terminating_pod
@@ -289,7 +290,7 @@ impl<'a> DaemonPods<'a> {
                     control.create(pod, outcome);
                 }
             } else {
-                // While pods are replaced one by one, there may be one of each template.
+                // During an update with `maxSurge`, a node may have one old pod and one new pod.
                 let (new, old): (Vec<_>, Vec<_>) = alive
                     .into_iter()
                     .partition(|(_, pod)| has_surge && self.is_updated(pod));
@@ -300,7 +301,7 @@ impl<'a> DaemonPods<'a> {
         }
     }
 
-    /// How long a pod that has ended stays, so that it is not replaced again and again without a pause.
+    /// How much longer an ended pod is kept. The delay prevents a fast loop of failures and replacements.
     fn backoff_left(&self, pod: &Pod) -> Duration {
         let created = pod.metadata.creation_timestamp.as_ref();
         let age = created.map(|time| self.now.duration_since(time.0));

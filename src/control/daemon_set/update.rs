@@ -51,7 +51,7 @@ impl DaemonPods<'_> {
         (find(true), find(false))
     }
 
-    /// Deletes old pods; `sync_pods` creates the new ones. Old pods that do not serve anyway go first.
+    /// Deletes old pods, starting with the unavailable ones. `sync_pods` creates the new pods.
     fn roll_in_place(
         &self,
         max_unavailable: usize,
@@ -106,7 +106,7 @@ impl DaemonPods<'_> {
                 _ => {}
             }
         }
-        // A node whose old pod does not serve gets the new one at once.
+        // A node whose old pod is unavailable gets its new pod at once.
         waiting.sort_unstable();
         for (is_available, node) in waiting {
             if is_available && surging >= max_surge || control.is_full() {

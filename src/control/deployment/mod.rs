@@ -102,7 +102,7 @@ impl Controller for Deployments {
     }
 }
 
-/// The Deployment of a pod, if it waits for the last old pod to go (strategy Recreate).
+/// The Deployment of a changed pod, if its strategy is Recreate. Such a Deployment waits until all old pods are gone.
 fn deployments_waiting_for(change: &Change, cache: &Cache) -> Vec<ObjectKey> {
     let namespace = &change.key.namespace;
     let sets = change.owners.iter().filter(|owner| owner.controller);
@@ -130,16 +130,16 @@ struct Step<'a> {
     created: Option<String>,
 }
 
-/// A Deployment with its ReplicaSets, old ones from the oldest to the youngest.
+/// A Deployment with its ReplicaSets. `new` has the current template. `old` holds the others, oldest first.
 struct Rollout<'a> {
     key: &'a ObjectKey,
     deployment: &'a Deployment,
     spec: &'a DeploymentSpec,
     /// Pods wanted.
     replicas: i32,
-    /// How many pods more than wanted may exist during a roll-out.
+    /// The maximum number of pods above `replicas` during a roll-out.
     max_surge: i32,
-    /// How many pods fewer than wanted may be available during a roll-out.
+    /// How far the number of available pods may fall below `replicas` during a roll-out.
     max_unavailable: i32,
     new: Option<(&'a ObjectKey, &'a Arc<ReplicaSet>)>,
     old: Claimed<'a, ReplicaSet>,
@@ -237,7 +237,7 @@ fn bounds(spec: &DeploymentSpec, replicas: i32) -> (i32, i32) {
     (surge.min(i32::MAX - replicas), unavailable.min(replicas))
 }
 
-/// The sum of pod counts, at most `i32::MAX`: a spec may ask for that many, even if no cluster can run them.
+/// The sum of pod counts, capped at `i32::MAX`. A spec may ask for `i32::MAX` pods, even if no cluster can run them.
 fn total(counts: impl Iterator<Item = i32>) -> i32 {
     counts.fold(0, i32::saturating_add)
 }
@@ -252,8 +252,8 @@ fn status_replicas(set: &ReplicaSet) -> i32 {
     set.status.as_ref().map_or(0, |s| s.replicas)
 }
 
-/// The number of a ReplicaSet's pods that are available and will stay. Its status may still count some that it is about
-/// to delete.
+/// The number of a ReplicaSet's pods that are available and will stay. The status may still count pods that the
+/// ReplicaSet is about to delete.
 fn available_replicas(set: &ReplicaSet) -> i32 {
     let available = set.status.as_ref().and_then(|s| s.available_replicas);
     available.unwrap_or(0).min(spec_replicas(set))

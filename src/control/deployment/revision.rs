@@ -1,8 +1,8 @@
 //! Finds the ReplicaSet of a template, by the template's hash, and keeps the revisions and their history in
 //! annotations.
 //!
-//! A roll-back needs no code here: kubectl puts the old template back, and the ReplicaSet that has it is the new one
-//! again.
+//! A roll-back needs no code here. kubectl restores the old template, and the ReplicaSet with that template counts as
+//! the new ReplicaSet again.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ fn canonical_template(template: &PodTemplateSpec) -> Value {
     value
 }
 
-/// FNV-1a (32 bits) of the template and the count of collisions, in characters that spell no words.
+/// The 32-bit FNV-1a hash of the template and the collision count. It is encoded with characters that cannot form words.
 pub(crate) fn hash(template: &PodTemplateSpec, collisions: i32) -> String {
     const OFFSET: u32 = 0x811c_9dc5;
     const PRIME: u32 = 0x0100_0193;
@@ -98,8 +98,8 @@ impl Rollout<'_> {
         old.max().unwrap_or_default() + 1
     }
 
-    /// Gives the new ReplicaSet the highest revision and the Deployment's annotations, and the Deployment the revision
-    /// of its new ReplicaSet. Returns whether it writes the ReplicaSet.
+    /// Gives the new ReplicaSet the highest revision and the Deployment's annotations. Copies that revision to the
+    /// Deployment. Returns whether the ReplicaSet is written.
     pub(super) fn sync_revision(&self, step: &mut Step<'_>) -> bool {
         let Some((key, set)) = self.new else {
             return false;

@@ -66,12 +66,12 @@ impl Rollout<'_> {
             .all()
             .filter(|(_, set)| spec_replicas(set) > 0)
             .collect();
-        let only = match active.as_slice() {
+        let single_set = match active.as_slice() {
             [] => self.new.or(self.old.last().copied()),
-            [only] => Some(*only),
+            [single_set] => Some(*single_set),
             _ => None,
         };
-        if let Some((key, set)) = only {
+        if let Some((key, set)) = single_set {
             return self.set_size(key, set, self.replicas, step);
         }
         if self.new.is_some_and(|(_, set)| self.is_saturated(set)) {
@@ -99,7 +99,7 @@ impl Rollout<'_> {
         };
         let change = max_total - total;
         sets.sort_by_key(|(_, set)| spec_replicas(set));
-        // `all` has the oldest first. When growing, the younger of two equals goes first; when shrinking, the older.
+        // Of two ReplicaSets with the same size, the younger grows first and the older shrinks first.
         if change > 0 {
             sets.reverse();
         } else {
@@ -132,17 +132,17 @@ impl Rollout<'_> {
             return -size;
         }
         let annotated = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
-        let before = annotated.filter(|max| *max > 0);
-        let Some(before) = before.or_else(|| self.deployment.status.as_ref()?.replicas) else {
+        let old_max_total = annotated.filter(|max| *max > 0);
+        let Some(old_max_total) = old_max_total.or_else(|| self.deployment.status.as_ref()?.replicas) else {
             return 0;
         };
-        let (size, max_total, before) = (
+        let (size, max_total, old_max_total) = (
             i64::from(size),
             i64::from(max_total),
-            i64::from(before.max(1)),
+            i64::from(old_max_total.max(1)),
         );
         // Rounded to the nearest whole pod.
-        let scaled = (2 * size * max_total + before) / (2 * before);
+        let scaled = (2 * size * max_total + old_max_total) / (2 * old_max_total);
         i32::try_from(scaled - size).unwrap_or(i32::MAX)
     }
 }

@@ -1,6 +1,7 @@
 //! A Deployment's status: counts, and the conditions Available and Progressing.
 //!
-//! It is computed from the ReplicaSets as they are now. Changes of the present step count once the cache shows them.
+//! The status is computed from the ReplicaSets in the cache. The writes of the current reconciliation are counted later,
+//! when the cache shows them.
 
 use std::time::Duration;
 
@@ -260,7 +261,7 @@ fn set_condition(
     put_condition(conditions, kind, status, reason, message, step);
 }
 
-/// Sets Progressing even if it is the same already, because the deadline counts from its update time.
+/// Sets the condition Progressing even if it is unchanged, because the progress deadline counts from its update time.
 fn refresh_progressing(
     conditions: &mut Vec<DeploymentCondition>,
     status: &str,

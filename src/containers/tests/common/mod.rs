@@ -1,4 +1,4 @@
-//! A node with one image: busybox (Debian's package `busybox-static`) below a second layer.
+//! A test node with one image. The image has two layers: busybox (Debian's `busybox-static`), and the user files.
 //!
 //! These tests need root: without it they fail.
 
@@ -139,7 +139,7 @@ impl Node {
         (exit, self.log_text(id))
     }
 
-    /// Runs a shell script in a container that runs. Returns its output.
+    /// Runs a shell script in a running container. Returns the script's output.
     pub fn exec(&self, id: &str, script: &str) -> String {
         let exec = ExecDescription {
             command: shell(script).command,
