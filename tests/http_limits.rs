@@ -1,13 +1,13 @@
 //! Tests the limits of a request: inputs just within and just beyond each bound of `resource::limits`, through the
 //! whole API.
 //!
-//! Within a bound an input is accepted, or refused for another reason. Beyond it the answer is a 4xx that names the
-//! field, the parameter or the header. All tests run on a stack of 2 MiB, which the server's threads may have.
+//! An input within a bound is accepted, or refused for another reason. An input beyond a bound gets a 4xx answer that
+//! names the field, parameter or header. All tests run on a 2 MiB stack, because the server's threads may have no more.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(
     clippy::disallowed_methods,
-    reason = "what a bound is for is time, and a stack of known size is a thread's"
+    reason = "the tests measure real time, and need a thread to set the stack size"
 )]
 
 mod support;
@@ -99,14 +99,14 @@ fn assert_accepted(answer: &Answer) {
 
 /// A value inside this many nested lists or objects.
 fn nested(depth: usize, in_lists: bool) -> Value {
-    let inside = |value, _| {
+    let wrap = |value, _| {
         if in_lists {
             json!([value])
         } else {
             json!({"a": value})
         }
     };
-    (0..depth).fold(json!(1), inside)
+    (0..depth).fold(json!(1), wrap)
 }
 
 /// A ConfigMap with an unknown field. The API drops the field with a warning, but must parse it first.
@@ -185,12 +185,12 @@ fn the_depth_of_a_patched_object_is_bounded() {
 
 /// Each copy of an object into itself doubles its depth. Such a patch once crashed every leader that planned it.
 #[test]
-fn copies_into_themselves_are_harmless() {
+fn a_patch_that_keeps_copying_an_object_into_itself_is_refused() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
-        let inside = |value, _| json!({"a": value});
-        let object: Value = (0..DEPTH_MAX / 2).fold(json!({}), inside);
+        let wrap = |value, _| json!({"a": value});
+        let object: Value = (0..DEPTH_MAX / 2).fold(json!({}), wrap);
         let mut operations = vec![json!({"op": "add", "path": "/z", "value": object})];
         for doubled in 0..11 {
             let path = format!("/z{}", "/a".repeat((DEPTH_MAX / 2 + 1) << doubled));
@@ -466,7 +466,7 @@ fn protobuf_has_the_same_bounds() {
             let fields = field(1, nested(depth, false).to_string().as_bytes());
             build(metadata(field(17, &field(7, &fields))))
         };
-        // Four levels enclose it: the object, its metadata, the list and the list's element.
+        // Four levels enclose the JSON: the object, its metadata, the list and the list's element.
         assert_accepted(&create(&api, protobuf, managed(DEPTH_MAX - 4)).await);
         for depth in [DEPTH_MAX - 3, DEPTH_MAX + 1] {
             let beyond = create(&api, protobuf, managed(depth)).await;

@@ -51,7 +51,7 @@ async fn list_chunks_compacted() {
     fill(&backend, 6).await;
     let token =
         get(&api, &format!("{CONFIG_MAPS}?limit=2")).await.json()["metadata"]["continue"].clone();
-    // More paged lists than the server keeps views for.
+    // The server keeps the state of only a few paged lists. Start enough new lists to evict the first list's state.
     for number in 0..8 {
         post(
             &api,
@@ -286,7 +286,7 @@ async fn watch_same_order() {
 }
 
 #[actix_web::test]
-async fn one_name_is_watched_by_key() {
+async fn a_watch_for_one_name_ignores_names_with_the_same_prefix() {
     let (_backend, api) = start().await;
     for name in ["a", "a-1"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({}))).await;
@@ -305,7 +305,7 @@ async fn one_name_is_watched_by_key() {
 }
 
 #[actix_web::test]
-async fn a_watch_ends_in_time_with_a_bookmark() {
+async fn a_watch_ends_with_a_bookmark_at_its_timeout() {
     let (_backend, api) = start().await;
     let created = post(
         &api,
@@ -325,7 +325,7 @@ async fn a_watch_ends_in_time_with_a_bookmark() {
     );
     assert_eq!(
         revisions.0, revisions.1,
-        "a quiet watcher learns of revisions elsewhere"
+        "the bookmark should have the latest revision, even of another resource"
     );
     assert!(watch.next().await.is_none());
 }
@@ -422,7 +422,7 @@ async fn a_watch_that_was_cut_off_ends_without_a_bookmark() {
     assert!(watch.next().await.is_none());
 }
 
-/// Such a change of a 1 MB ConfigMap with 4,000 watchers once took 4 GB of memory.
+/// In an earlier version, changing a 1 MB ConfigMap that had 4,000 watchers took 4 GB of memory.
 #[actix_web::test]
 async fn a_large_object_is_sent_to_all_in_small_pieces_and_without_a_copy() {
     const LARGE: usize = 1_000_000;
@@ -454,5 +454,5 @@ async fn a_large_object_is_sent_to_all_in_small_pieces_and_without_a_copy() {
         pointers.push(pointer.unwrap());
     }
     pointers.dedup();
-    assert_eq!(pointers.len(), 1, "all responses share one buffer");
+    assert_eq!(pointers.len(), 1, "all responses should share one buffer");
 }

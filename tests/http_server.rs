@@ -46,7 +46,7 @@ async fn send(
     };
     tokio::time::timeout(TIMEOUT, answered)
         .await
-        .expect("an answer in time")
+        .expect("the server should answer in time")
 }
 
 async fn read(response: Response<Incoming>) -> (u16, Bytes) {
@@ -92,7 +92,7 @@ async fn a_request_to_upgrade_is_refused_at_once() {
     }
 }
 
-/// `curl --http2` offers this with every request; the request's body must not be lost.
+/// `curl --http2` offers an upgrade to HTTP/2 with every request. The request's body must not be lost.
 #[actix_web::test]
 async fn a_request_that_offers_another_protocol_keeps_its_body() {
     let server = Server::start();
@@ -148,7 +148,7 @@ async fn bytes_other_than_http_are_refused() {
         .unwrap();
     let mut answer = Vec::new();
     let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await;
-    read.expect("the connection ends in time").unwrap();
+    read.expect("the connection should end in time").unwrap();
     assert!(
         answer.starts_with(b"HTTP/1.1 400"),
         "{}",
@@ -184,14 +184,14 @@ async fn an_idle_watch_ends_with_its_client() {
     let closed = async { while open_watches(&mut observer).await > 0 {} };
     tokio::time::timeout(TIMEOUT, closed)
         .await
-        .expect("the watch ends with its client");
+        .expect("the watch should end with its client");
 }
 
 #[actix_web::test]
 async fn a_watch_ends_even_if_its_client_reads_nothing() {
     let server = Server::start();
     let mut observer = server.client().await;
-    // More than fits into the stream, so that the server cannot finish writing.
+    // Create more data than fits into the stream, so that the server cannot finish writing.
     for n in 0..20 {
         let annotations = json!({"a": "x".repeat(100_000)});
         let body = json!({"metadata": {"name": format!("n{n}"), "annotations": annotations}});
@@ -206,7 +206,7 @@ async fn a_watch_ends_even_if_its_client_reads_nothing() {
     let ended = async { while open_watches(&mut observer).await > 0 {} };
     tokio::time::timeout(TIMEOUT, ended)
         .await
-        .expect("the watch ends though nobody reads it");
+        .expect("the unread watch should end");
 }
 
 #[actix_web::test]
@@ -223,7 +223,7 @@ async fn events_arrive_as_they_happen() {
         assert_eq!(code, 201);
         let frame = tokio::time::timeout(TIMEOUT, events.frame())
             .await
-            .expect("an event in time");
+            .expect("an event should arrive in time");
         let line = frame.unwrap().unwrap().into_data().unwrap();
         assert_eq!(json_of(&line)["object"]["metadata"]["name"], name);
     }
@@ -240,7 +240,7 @@ async fn exchange(server: &Server, bytes: &[u8]) -> String {
     let both = async { tokio::join!(send, read.read_to_end(&mut answer)) };
     let ((), ended) = tokio::time::timeout(TIMEOUT, both)
         .await
-        .expect("the connection ends in time");
+        .expect("the connection should end in time");
     ended.unwrap();
     String::from_utf8(answer).unwrap()
 }
@@ -252,7 +252,7 @@ async fn assert_alive(server: &Server) {
 
 /// A header with a name of 65,536 bytes once crashed the process.
 #[actix_web::test]
-async fn a_head_beyond_its_bound_is_refused() {
+async fn an_overlong_request_head_is_refused() {
     let server = Server::start();
     let head = |name: usize, value: usize| {
         let (name, value) = ("a".repeat(name), "b".repeat(value));
@@ -328,7 +328,7 @@ async fn requests_pipelined_after_a_watch_are_not_read() {
     assert_alive(&server).await;
 }
 
-/// Once, all requests of one client were answered before any other task could run, Raft included.
+/// An earlier version answered all requests of one client before any other task could run, even Raft.
 #[actix_web::test]
 async fn other_tasks_run_between_the_requests_of_one_client() {
     const REQUESTS: usize = 300;
@@ -370,7 +370,7 @@ impl Clock for AdvancingClock {
     }
 }
 
-/// Once, all waiting clients were served before any other task could run, Raft included.
+/// An earlier version served all waiting clients before any other task could run, even Raft.
 #[actix_web::test]
 async fn other_tasks_run_between_the_requests_of_many_clients() {
     const CLIENTS: usize = 90;
@@ -434,7 +434,7 @@ async fn watch(server: &Server, headers: &str, trailing: &str) -> DuplexStream {
 async fn assert_answered(stream: &mut DuplexStream) {
     let mut head = [0; 12];
     let read = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut head));
-    read.await.expect("an answer in time").unwrap();
+    read.await.expect("the server should answer in time").unwrap();
     assert_eq!(&head, b"HTTP/1.1 200");
 }
 
@@ -457,7 +457,7 @@ async fn an_idle_watch_ends_with_its_client_despite_trailing_bytes() {
     }
 }
 
-/// Once, the header of a watch counted as an unfinished request as long as the watch lasted.
+/// An earlier version counted the headers of a watch as an unfinished request for as long as the watch lasted.
 #[actix_web::test]
 async fn watches_with_long_heads_leave_room_for_others() {
     let server = Server::start_with_limit(1_000);
@@ -468,7 +468,7 @@ async fn watches_with_long_heads_leave_room_for_others() {
     }
 }
 
-/// Once, each new connection closed the previous one, which had not sent its request yet.
+/// In an earlier version, each new connection evicted the previous connection before that had sent its request.
 #[actix_web::test]
 async fn clients_that_connect_at_once_to_a_full_server_are_all_answered() {
     let server = Server::start_with_limit(8);
@@ -537,7 +537,7 @@ proptest! {
 
     /// Requests are answered in their order, however the client's bytes are split.
     #[test]
-    fn requests_may_come_in_any_pieces(pieces in prop::collection::vec(1_usize..400, 1..20)) {
+    fn split_requests_are_answered_in_order(pieces in prop::collection::vec(1_usize..400, 1..20)) {
         let (requests, words) = conversation();
         let answers = actix_rt::System::new().block_on(async {
             let server = Server::start();

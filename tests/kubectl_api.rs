@@ -1,7 +1,8 @@
 //! Tests the API with unmodified kubectl: its output and its exit codes.
 //!
-//! No controllers run here, so the tests write what they would write (statuses, ReplicaSets). Each test runs every
-//! kubectl that it finds: the one in `PATH`, or `kubectl.1.28` and `kubectl.1.33` beside it. It fails if there is none.
+//! No controllers run here, so the tests write statuses and ReplicaSets themselves. Each test runs with `kubectl.1.28`
+//! and `kubectl.1.33`, if these are installed beside the `kubectl` in `PATH`. Otherwise it runs with that `kubectl`.
+//! The tests fail if `PATH` has no `kubectl`.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -402,7 +403,7 @@ async fn a_node_is_cordoned_tainted_and_drained() {
         let timeout = std::time::Duration::from_secs(60);
         tokio::time::timeout(timeout, evicted)
             .await
-            .expect("evicted in time");
+            .expect("the pod should be evicted in time");
         remove(&kubectl, "web").await;
         draining.await_line("node/n1 drained").await;
         draining.await_success().await;
@@ -412,7 +413,7 @@ async fn a_node_is_cordoned_tainted_and_drained() {
 }
 
 #[actix_web::test]
-async fn the_api_explains_itself() {
+async fn discovery_and_explain_commands_work() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl.run("version").await.prints("v1.33.0+kagero.");

@@ -131,7 +131,7 @@ impl Node {
     async fn await_report(&mut self, is_expected: impl Fn(&PodReport, &Value) -> bool) -> Value {
         let wait = async {
             loop {
-                let report = self.reports.recv().await.expect("the agent lives");
+                let report = self.reports.recv().await.expect("the agent should be running");
                 let status = serde_json::from_slice(&report.status).unwrap();
                 if is_expected(&report, &status) {
                     return status;
@@ -231,7 +231,7 @@ async fn a_crash_is_noticed_and_counted() {
 }
 
 #[actix_web::test]
-async fn a_new_agent_adopts_and_obeys_only_the_newest_leader() {
+async fn a_new_agent_adopts_running_pods_and_obeys_only_the_newest_leader() {
     let dir = Home::new();
     let pod = pod("adopted", "exec sleep 1000");
     let mut first = start(dir.path());

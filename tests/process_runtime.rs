@@ -132,7 +132,7 @@ async fn another_user_can_access_only_its_own_files() {
     runtime.remove_container(&id).await.unwrap();
 }
 
-/// The runtime reads this file as root, although any user of the container may have replaced it.
+/// The runtime reads the termination message file as root, but any user in the container may have replaced the file.
 #[actix_web::test]
 async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
     let outside = tempfile::tempdir().unwrap();

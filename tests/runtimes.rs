@@ -244,7 +244,7 @@ async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime,
         host_ipc: true,
         ..pods::container(&node.uid, &sandbox, script)
     };
-    // This searches for the other container, not for itself.
+    // The brackets in the pattern make `grep` match only the other container's command line, not its own.
     let (first, rest) = node.uid.split_at(1);
     let search = format!(
         "until grep -q 'of[-][{first}]{rest}' /proc/[0-9]*/cmdline 2>/dev/null; do sleep 0.1; done; readlink /proc/self/ns/ipc; hostname"

@@ -1,8 +1,8 @@
 //! After many objects are created and deleted at once, their memory must return to the operating system.
 //!
-//! This test uses the shipped allocator, mimalloc. The system's allocator returns nothing here, because objects that
-//! stay are at the end of its heap. The limit is loose, because it depends on the clock when mimalloc returns free
-//! memory.
+//! This test uses the shipped allocator, mimalloc. The system's allocator would return nothing here, because
+//! long-lived objects are at the end of its heap. The test's limit is generous, because mimalloc returns free memory
+//! only after a delay.
 #![cfg(target_os = "linux")]
 
 mod churn;
@@ -16,7 +16,7 @@ use kagero::env::allocator::release_memory;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Number of objects in the burst, ten times the permanent ones.
+/// Number of objects in the burst: ten times the number of permanent objects.
 const BURST: u64 = 50_000;
 
 /// Size of each object in bytes.
@@ -73,5 +73,5 @@ fn an_idle_node_returns_the_memory_of_a_burst() {
     let after = resident_bytes();
     println!("{before} → {peak} → {after_delete} → {after} bytes resident");
     assert!(after < before + (peak - before) / 10, "{after} bytes");
-    assert!(after < after_delete, "there was nothing to tidy up");
+    assert!(after < after_delete, "no memory was released");
 }

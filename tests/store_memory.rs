@@ -1,8 +1,7 @@
 //! Deletions must free memory: after a million cycles of put and delete, the process is as large as before.
 //!
-//! This test uses the system's allocator, whose results differ by 1 % only. mimalloc, which the program ships with,
-//! keeps or returns about 8 MB depending on the clock. `store_burst.rs` tests that memory returns to the operating
-//! system.
+//! This test uses the system's allocator, because its results vary by only 1 %. The shipped allocator, mimalloc, keeps
+//! or returns about 8 MB, depending on timing. `store_burst.rs` tests that memory returns to the operating system.
 #![cfg(target_os = "linux")]
 
 mod churn;

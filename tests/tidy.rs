@@ -1,5 +1,5 @@
-//! Checks style rules in every Rust file, e.g. the order of imports between rooms and the length of files and
-//! functions. Each rule has a test that shows that it can fail.
+//! Checks style rules in every Rust file, e.g. the order of imports between rooms (top-level modules) and the length
+//! of files and functions. For each rule, a test shows that the rule detects a violation.
 //!
 //! The rules look only for words and braces. Rules that need types are lints (see `.clippy.toml`).
 
@@ -20,7 +20,7 @@ use source::{Source, body_or_end, closing};
 /// Texts of the form `file:line: rule`.
 type Violations = Vec<String>;
 
-/// The rooms (top-level modules), in order: a room may import only from the lines before its own.
+/// The rooms, in order. A room may import only the rooms that are on earlier lines of this list.
 const ROOMS: [&[&str]; 9] = [
     &["raft"],
     &["store"],
@@ -32,7 +32,7 @@ const ROOMS: [&[&str]; 9] = [
     &["node"],
     &["cli"],
 ];
-/// Pairs of a room and another that it must not import, although the order would allow it.
+/// Pairs `(importer, imported)` of rooms that are forbidden, although the order of `ROOMS` would allow them.
 const FORBIDDEN_IMPORTS: [(&str, &str); 2] = [("store", "raft"), ("resource", "raft")];
 /// The folders and files of `actors`, in order: each may import only from those before it. The other files of `actors`
 /// assemble these parts and may import all of them.
@@ -384,7 +384,7 @@ fn the_top_level_is_tidy() {
     let files = String::from_utf8(listed.stdout).unwrap();
     assert!(files.lines().any(|path| path == "Cargo.toml"));
     let misplaced = misplaced(&files);
-    assert!(misplaced.is_empty(), "not at the top level: {misplaced:?}");
+    assert!(misplaced.is_empty(), "not allowed at the top level: {misplaced:?}");
     assert_eq!(
         self::misplaced("notes.md\nsrc/a.rs\n.ci/run\n"),
         BTreeSet::from(["notes.md"])
@@ -512,7 +512,7 @@ fn missing_purpose_and_excess_length_are_found() {
 }
 
 #[test]
-fn loose_ends_are_found() {
+fn forbidden_words_are_found() {
     let path = "src/env/tcp.rs";
     let tested = "#[test]\n#[cfg(test)]\nfn t() { x.unwrap(); }";
     assert_rule(nothing_unwraps, path, "fn f() { x.unwrap(); }", tested);

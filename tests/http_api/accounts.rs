@@ -59,24 +59,24 @@ async fn with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer
     send(api, request.insert_header(header)).await
 }
 
-/// Returns an API for the administrator, an API that requires authentication, and a new token of the ServiceAccount
-/// `apis_with_ci_token`.
+/// Returns the backend, an API for the administrator, an API that requires authentication, and a new token of the
+/// ServiceAccount `ci`.
 async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
     let (backend, admin) = start().await;
     let account = json!({"metadata": {"name": "ci"}});
     assert_eq!(post(&admin, ACCOUNTS, &account).await.code, 201);
-    let strict = init_service(kagero::http::app(secured_state(&backend))).await;
+    let secured = init_service(kagero::http::app(secured_state(&backend))).await;
     let request = TestRequest::post()
         .uri(&format!("{ACCOUNTS}/ci/token"))
         .set_json(json!({"spec": {}}))
         .to_request();
-    let masters = kagero::env::network::Certificate {
+    let admin_certificate = kagero::env::network::Certificate {
         user: "ann".to_owned(),
         groups: vec!["system:masters".to_owned()],
         problem: None,
     };
-    actix_web::HttpMessage::extensions_mut(&request).insert(Rc::new(masters));
-    let created = actix_web::dev::Service::call(&strict, request)
+    actix_web::HttpMessage::extensions_mut(&request).insert(Rc::new(admin_certificate));
+    let created = actix_web::dev::Service::call(&secured, request)
         .await
         .unwrap();
     assert_eq!(created.status(), 201);
@@ -85,14 +85,14 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
         .unwrap();
     let created: Value = serde_json::from_slice(&created).unwrap();
     let token = created["status"]["token"].as_str().unwrap().to_owned();
-    (backend, admin, strict, token)
+    (backend, admin, secured, token)
 }
 
 /// An attacker who compromises a worker has its certificate and key. `actors/tests/workers.rs` tests the requests
 /// between nodes.
 #[actix_web::test]
 async fn a_workers_certificate_grants_access_to_no_resource() {
-    let (_backend, _admin, strict, _) = apis_with_ci_token().await;
+    let (_backend, _admin, secured, _) = apis_with_ci_token().await;
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
     let allowed = Allowed {
         token: "spot".to_owned(),
@@ -127,14 +127,14 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
             collection,
         ]);
     }
-    assert!(paths.len() > 100, "every kind is tried");
+    assert!(paths.len() > 100, "every kind should be tried");
     for path in paths {
         for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
             let method = Method::from_bytes(method.as_bytes()).unwrap();
             let request = TestRequest::with_uri(&path).method(method.clone());
             let request = request.set_json(json!({})).to_request();
             actix_web::HttpMessage::extensions_mut(&request).insert(certificate.clone());
-            let answer = actix_web::dev::Service::call(&strict, request).await;
+            let answer = actix_web::dev::Service::call(&secured, request).await;
             assert_eq!(answer.unwrap().status(), 401, "{method} {path}");
         }
     }
@@ -142,7 +142,7 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
 
 #[actix_web::test]
 async fn serviceaccount_tokenreview() {
-    let (_backend, admin, strict, token) = apis_with_ci_token().await;
+    let (_backend, admin, secured, token) = apis_with_ci_token().await;
     assert!(!token.is_empty());
     // Allow the account itself to create TokenReviews, so that the test needs no other client.
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
@@ -157,7 +157,7 @@ async fn serviceaccount_tokenreview() {
     let review = async |reviewed: &str, audiences: Value| {
         let body = json!({"spec": {"token": reviewed, "audiences": audiences}});
         let request = TestRequest::post().uri(REVIEWS).set_json(&body);
-        let answer = with_token(&strict, &token, request).await;
+        let answer = with_token(&secured, &token, request).await;
         assert_eq!(answer.code, 201, "{}", answer.text());
         answer.json()["status"].clone()
     };
@@ -179,20 +179,20 @@ async fn serviceaccount_tokenreview() {
 
 #[actix_web::test]
 async fn a_token_authenticates_until_its_account_is_deleted() {
-    let (_backend, admin, strict, token) = apis_with_ci_token().await;
+    let (_backend, admin, secured, token) = apis_with_ci_token().await;
     let list = || TestRequest::get().uri(ACCOUNTS);
-    let denied = with_token(&strict, &token, list()).await;
+    let denied = with_token(&secured, &token, list()).await;
     let status = denied.fails(403, "Forbidden");
     let message_text = status["message"].as_str().unwrap();
     assert!(
         message_text.contains("User \"system:serviceaccount:default:ci\" cannot list"),
         "{message_text}"
     );
-    with_token(&strict, "a.b.c", list())
+    with_token(&secured, "a.b.c", list())
         .await
         .fails(401, "Unauthorized");
     send(&admin, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
-    let status = with_token(&strict, &token, list())
+    let status = with_token(&secured, &token, list())
         .await
         .fails(401, "Unauthorized");
     let message_text = status["message"].as_str().unwrap();
@@ -206,7 +206,7 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
 
 #[actix_web::test]
 async fn a_watch_ends_with_the_account_of_its_token() {
-    let (_backend, admin, strict, token) = apis_with_ci_token().await;
+    let (_backend, admin, secured, token) = apis_with_ci_token().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": ["watch"], "apiGroups": [""], "resources": ["secrets"]});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
@@ -219,7 +219,7 @@ async fn a_watch_ends_with_the_account_of_its_token() {
     let request = TestRequest::get()
         .uri("/api/v1/secrets?watch=true")
         .insert_header(("authorization", format!("Bearer {token}")));
-    let answer = actix_web::dev::Service::call(&strict, request.to_request()).await;
+    let answer = actix_web::dev::Service::call(&secured, request.to_request()).await;
     let answer = answer.unwrap();
     assert_eq!(answer.status(), 200);
     let mut lines = Lines {
@@ -230,17 +230,17 @@ async fn a_watch_ends_with_the_account_of_its_token() {
     assert_eq!(lines.next().await, None);
 }
 
-/// Thousands of requests at once on one connection would keep the node busy.
+/// Otherwise, an unauthenticated client could keep the node busy with thousands of requests on one connection.
 #[actix_web::test]
 async fn an_unauthenticated_client_gets_one_response_per_connection() {
-    let (_backend, _admin, strict, token) = apis_with_ci_token().await;
+    let (_backend, _admin, secured, token) = apis_with_ci_token().await;
     for (path, token, code, expected) in [
         ("/version", "", 200, "close"),
         (ACCOUNTS, "", 401, "close"),
         (ACCOUNTS, "a.b.c", 401, "close"),
         (ACCOUNTS, &*token, 403, ""),
     ] {
-        let answer = with_token(&strict, token, TestRequest::get().uri(path)).await;
+        let answer = with_token(&secured, token, TestRequest::get().uri(path)).await;
         assert_eq!(
             (answer.code, answer.header("connection")),
             (code, expected),
@@ -251,7 +251,7 @@ async fn an_unauthenticated_client_gets_one_response_per_connection() {
 
 #[actix_web::test]
 async fn tokens_can_be_verified_with_the_published_keys() {
-    let (_backend, admin, strict, token) = apis_with_ci_token().await;
+    let (_backend, admin, secured, token) = apis_with_ci_token().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let paths = ["/.well-known/openid-configuration", "/openid/v1/jwks"];
     let rule = json!({"verbs": ["get"], "nonResourceURLs": paths});
@@ -263,7 +263,7 @@ async fn tokens_can_be_verified_with_the_published_keys() {
     });
     post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let fetch = async |path: &str| {
-        let answer = with_token(&strict, &token, TestRequest::get().uri(path)).await;
+        let answer = with_token(&secured, &token, TestRequest::get().uri(path)).await;
         assert_eq!(answer.code, 200, "{}", answer.text());
         answer.json()
     };

@@ -118,7 +118,7 @@ fn policy_for_config_maps() -> Value {
 }
 
 #[actix_web::test]
-async fn policies_write_into_the_audit_log_what_the_sender_may_not_do() {
+async fn failed_policy_validations_are_written_to_the_audit_log() {
     const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
     let backend = Backend::start_new();
     let (sender, lines) = channel();

@@ -40,7 +40,7 @@ async fn crd_create_delete() {
     post(&api, CRON_TABS, &cron_tab("b", &json!({})))
         .await
         .fails(405, "MethodNotAllowed");
-    // A controller does this when all objects are gone.
+    // In a real cluster, a controller deletes the objects and then removes the definition's finalizer.
     let tab = format!("{CRON_TABS}/a");
     assert_eq!(send(&api, TestRequest::delete().uri(&tab)).await.code, 200);
     patch(
@@ -84,11 +84,11 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
     );
     let all = get_as(&api, "/apis", AGGREGATED).await.json();
     let items = all["items"].as_array().unwrap();
-    let ours = items
+    let crontab_entry = items
         .iter()
         .find(|item| item["metadata"]["name"] == "stable.example.com")
         .unwrap();
-    let resource = &ours["versions"][0]["resources"][0];
+    let resource = &crontab_entry["versions"][0]["resources"][0];
     assert_eq!(resource["responseKind"]["kind"], "CronTab");
     assert_eq!(
         resource["subresources"][1]["responseKind"]["group"],
@@ -137,8 +137,8 @@ async fn objects_are_defaulted_pruned_and_validated() {
 }
 
 async fn apply(api: &impl Api, uri: &str, manager: &str, body: &str) -> Answer {
-    let sign = if uri.contains('?') { '&' } else { '?' };
-    let uri = format!("{uri}{sign}fieldManager={manager}");
+    let separator = if uri.contains('?') { '&' } else { '?' };
+    let uri = format!("{uri}{separator}fieldManager={manager}");
     let request = TestRequest::patch().uri(&uri).set_payload(body.to_owned());
     let content_type = ("content-type", "application/apply-patch+yaml");
     send(api, request.insert_header(content_type)).await
@@ -205,7 +205,7 @@ async fn applied_fields_have_owners() {
         (&json!("one"), &fields)
     );
     let again = apply(&api, &uri, "one", &first).await.json();
-    assert_eq!(again, created.json(), "an equal apply writes nothing");
+    assert_eq!(again, created.json(), "reapplying should change nothing");
 
     let other =
         json!({"apiVersion": "stable.example.com/v1", "kind": "CronTab", "spec": {"replicas": 3}})
@@ -221,11 +221,11 @@ async fn applied_fields_have_owners() {
         .await
         .json();
     assert_eq!(forced["spec"]["replicas"], 3);
-    let less = apply(&api, &uri, "one", &cron_tab("a", &json!({})).to_string())
+    let reduced = apply(&api, &uri, "one", &cron_tab("a", &json!({})).to_string())
         .await
         .json();
     assert_eq!(
-        less["spec"],
+        reduced["spec"],
         json!({"cronSpec": "* * * * */5", "replicas": 3})
     );
     let merged = patch(&api, &uri, MERGE, &json!({"spec": {"color": "red"}}))
@@ -252,8 +252,8 @@ async fn built_in_kinds_are_applied_too() {
         201
     );
     apply(&api, uri, "two", &config("{b: x, c: x}")).await;
-    let left = apply(&api, uri, "one", &config("{a: y}")).await.json();
-    assert_eq!(left["data"], json!({"a": "y", "b": "x", "c": "x"}));
+    let remaining = apply(&api, uri, "one", &config("{a: y}")).await.json();
+    assert_eq!(remaining["data"], json!({"a": "y", "b": "x", "c": "x"}));
     // An object that was never applied has no field owners.
     let plain = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "d"}, "data": {"a": "x"}});
     let created = post(&api, "/api/v1/namespaces/default/configmaps", &plain)
@@ -484,11 +484,11 @@ async fn crd_defaulting() {
 #[actix_web::test]
 async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     let (_backend, api) = start().await;
-    let mut two = definition(&schema());
-    let mut second = two["spec"]["versions"][0].clone();
+    let mut crd = definition(&schema());
+    let mut second = crd["spec"]["versions"][0].clone();
     (second["name"], second["storage"]) = (json!("v2"), json!(false));
-    two["spec"]["versions"].as_array_mut().unwrap().push(second);
-    define(&api, &two).await;
+    crd["spec"]["versions"].as_array_mut().unwrap().push(second);
+    define(&api, &crd).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     let newer = get(&api, &CRON_TABS.replace("v1", "v2")).await.json();
     assert_eq!(newer["items"][0]["apiVersion"], "stable.example.com/v2");
@@ -500,27 +500,27 @@ async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
             .cloned()
             .collect::<Vec<_>>()
     };
-    let has = async |version: &str| {
+    let is_published = async |version: &str| {
         paths()
             .await
             .contains(&format!("apis/stable.example.com/{version}"))
     };
-    assert!(has("v1").await && has("v2").await);
+    assert!(is_published("v1").await && is_published("v2").await);
     let document = get(&api, "/openapi/v3/apis/stable.example.com/v2")
         .await
         .json();
-    let ours = &document["components"]["schemas"]["com.example.stable.v2.CronTab"];
+    let crontab_entry = &document["components"]["schemas"]["com.example.stable.v2.CronTab"];
     assert_eq!(
-        ours["properties"]["spec"]["properties"]["image"]["description"],
+        crontab_entry["properties"]["spec"]["properties"]["image"]["description"],
         "What runs."
     );
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
     let rename = json!([{"op": "replace", "path": "/spec/versions/1/name", "value": "v3"}]);
     patch(&api, &uri, "application/json-patch+json", &rename).await;
-    assert!(has("v1").await && !has("v2").await && has("v3").await);
+    assert!(is_published("v1").await && !is_published("v2").await && is_published("v3").await);
     let unserve = json!([{"op": "replace", "path": "/spec/versions/1/served", "value": false}]);
     patch(&api, &uri, "application/json-patch+json", &unserve).await;
-    assert!(has("v1").await && !has("v3").await);
+    assert!(is_published("v1").await && !is_published("v3").await);
 }
 
 #[actix_web::test]
@@ -580,7 +580,7 @@ async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
 }
 
 #[actix_web::test]
-async fn a_kind_that_another_definition_has_is_not_served_twice() {
+async fn a_second_definition_of_the_same_kind_is_not_served() {
     let (_backend, api) = start().await;
     define(&api, &definition(&schema())).await;
     let mut other = definition(&schema());

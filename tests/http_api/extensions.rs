@@ -175,11 +175,11 @@ impl FrogServer {
             });
             return Ok(Response::new(StreamBody::new(changes).boxed_unsync()));
         }
-        Ok(json_response(self.change(&method, &subpath, &body)))
+        Ok(json_response(self.handle_request(&method, &subpath, &body)))
     }
 
     /// Reads or changes the stored frogs.
-    fn change(&self, method: &Method, subpath: &str, body: &[u8]) -> Value {
+    fn handle_request(&self, method: &Method, subpath: &str, body: &[u8]) -> Value {
         let mut stored = self.stored.borrow_mut();
         let (event, frog) = match (method, subpath.trim_matches('/')) {
             (&Method::GET, "") => {
@@ -219,7 +219,7 @@ async fn reconcile(backend: &Addr<Backend>, controller: &impl Controller, name: 
     }
 }
 
-/// Sends a request as a user in a group, with forged identity headers in addition.
+/// Sends a request as a user in a group. The request also has forged identity headers, which the API must remove.
 async fn ask(api: &impl Api, user: &str, group: &str, request: TestRequest) -> Answer {
     let response = open(api, user, group, request).await;
     let (code, headers) = (response.status().as_u16(), response.headers().clone());
@@ -258,8 +258,8 @@ async fn create(api: &impl Api, uri: &str, object: Value) {
 }
 
 /// Returns an open API for the administrator, an API that requires authentication, and the server with its APIService.
-/// The group of cooks has all permissions for frogs.
-async fn with_frogs() -> (Addr<Backend>, impl Api, impl Api, Rc<FrogServer>) {
+/// The user group `cooks` has all permissions for frogs.
+async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<FrogServer>) {
     let (backend, admin) = start().await;
     let state = secured_state(&backend);
     let authorities = state.signer.authorities();
@@ -298,7 +298,7 @@ async fn with_frogs() -> (Addr<Backend>, impl Api, impl Api, Rc<FrogServer>) {
 
 #[actix::test]
 async fn apiservice_extension_server() {
-    let (backend, admin, api, frogs) = with_frogs().await;
+    let (backend, admin, api, frogs) = start_with_frog_server().await;
     reconcile(&backend, &Extensions, "v1.frogs.example.com").await;
     let uri = format!("{SERVICES}/v1.frogs.example.com");
     let status = get(&admin, &uri).await.json()["status"].clone();
@@ -361,8 +361,8 @@ async fn version(api: &impl Api) -> Value {
 }
 
 #[actix::test]
-async fn discovery_shows_what_other_servers_have() {
-    let (_backend, admin, api, frogs) = with_frogs().await;
+async fn discovery_lists_the_resources_of_extension_servers() {
+    let (_backend, admin, api, frogs) = start_with_frog_server().await;
     let version = version(&api).await;
     assert_eq!(version["freshness"], "Current");
     assert_eq!(version["resources"][0]["shortNames"], json!(["fr"]));
@@ -399,7 +399,7 @@ async fn discovery_shows_what_other_servers_have() {
 #[actix::test]
 async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
     for behaviour in [Behaviour::Hangs, Behaviour::Redirects, Behaviour::Endless] {
-        let (_backend, admin, api, frogs) = with_frogs().await;
+        let (_backend, admin, api, frogs) = start_with_frog_server().await;
         assert_eq!(version(&api).await["freshness"], "Current");
         // Change the APIService, so that the server is contacted again.
         let uri = format!("{SERVICES}/v1.frogs.example.com");
@@ -443,7 +443,7 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
 
 #[actix::test]
 async fn autoscalers_get_the_metrics_of_other_servers() {
-    let (backend, admin, _api, frogs) = with_frogs().await;
+    let (backend, admin, _api, frogs) = start_with_frog_server().await;
     let existing = get(&admin, &format!("{SERVICES}/v1.frogs.example.com")).await;
     let mut spec = existing.json()["spec"].clone();
     (spec["group"], spec["version"]) = (json!("custom.metrics.k8s.io"), json!("v1beta1"));

@@ -1,4 +1,5 @@
-//! FlowSchemas and priority levels, as clients see them. All users but the administrator share one seat.
+//! Tests FlowSchemas and priority levels, as clients see them. A seat is the right to run one request at a time. Here,
+//! all users except the administrator share one seat.
 
 use std::pin::pin;
 
@@ -47,8 +48,8 @@ fn level(shares: u32, response: Value) -> Value {
     json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares, "limitResponse": response}}})
 }
 
-/// An API whose priority level has one seat. The FlowSchema has the same name as the administrators' built-in one, as
-/// in an attempt to lock them out.
+/// An API whose priority level has one seat. The test's FlowSchema is named `exempt`, like the built-in FlowSchema for
+/// administrators. This imitates an attempt to lock the administrators out.
 async fn api_with_one_seat(response: Value) -> impl Api {
     let (backend, _) = start().await;
     let mut state = state(&backend);
@@ -132,7 +133,7 @@ async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
 }
 
 #[actix::test]
-async fn queues_hold_only_a_part_of_the_memory_for_bodies() {
+async fn queues_limit_the_total_size_of_waiting_bodies() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 50});
     let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();

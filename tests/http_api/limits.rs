@@ -52,12 +52,12 @@ async fn quota_lifecycle_and_quota_update_delete() {
     assert_eq!(names(&get(&api, list_uri).await.json()), ["q"]);
     let quota_uri = format!("{quotas}/q");
     let change = json!({"spec": {"hard": {"cpu": "2"}}});
-    let created = patch(&api, &quota_uri, MERGE, &change).await.json();
+    let patched = patch(&api, &quota_uri, MERGE, &change).await.json();
     assert_eq!(
-        created["spec"]["hard"],
+        patched["spec"]["hard"],
         json!({"cpu": "2", "memory": "500Mi"})
     );
-    assert_eq!(get(&api, &quota_uri).await.json(), created);
+    assert_eq!(get(&api, &quota_uri).await.json(), patched);
     let delete_uri = format!("{quotas}?labelSelector=app%3Dx");
     assert_eq!(delete(&api, &delete_uri).await.code, 200);
     get(&api, &quota_uri).await.fails(404, "NotFound");

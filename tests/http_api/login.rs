@@ -1,4 +1,5 @@
-//! Tests users who log in through an OpenID Connect provider. Its keys are derived from another cluster's secret.
+//! Tests users who log in through an OpenID Connect provider. The provider's keys are derived from the secret of
+//! another cluster.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -96,11 +97,11 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
     refused.fails(401, "Unauthorized");
     let refused = list("https://elsewhere.example", "dev", "kagero").await;
     refused.fails(401, "Unauthorized");
-    assert_eq!(hooks.paths().len(), 2, "the keys were read once");
+    assert_eq!(hooks.paths().len(), 2, "the keys should be read once");
 }
 
 #[actix_web::test]
-async fn the_keys_are_read_once_although_the_client_leaves() {
+async fn the_keys_are_fetched_once_even_if_the_client_disconnects() {
     let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
     let keys = TokenKeys::new(&secret);
     let (hooks, url, authority) = start_provider(&keys).await;

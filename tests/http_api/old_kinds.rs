@@ -6,7 +6,7 @@ use crate::PODS;
 use crate::support::client::{TABLE, get, get_as, names, post, start};
 
 #[actix::test]
-async fn a_binding_puts_the_pod_of_its_name_on_a_node() {
+async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {
     let (_backend, api) = start().await;
     let pod =
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});

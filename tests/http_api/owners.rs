@@ -14,7 +14,7 @@ async fn apply(api: &impl Api, manager: &str, extra: Value) -> Answer {
 }
 
 #[actix::test]
-async fn the_owner_of_a_part_owns_all_of_a_map_that_becomes_atomic() {
+async fn when_a_map_becomes_atomic_the_owner_of_one_key_owns_the_whole_map() {
     let ((_backend, api), mut schema) = (start().await, schema());
     post(&api, DEFINITIONS, &definition(&schema)).await;
     assert_eq!(apply(&api, "one", json!({"a": 1})).await.code, 201);

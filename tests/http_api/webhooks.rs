@@ -31,7 +31,7 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
         configure(&api, VALIDATING, "a", json!([config_map_hook])).await;
         let secret = json!({"metadata": {"name": "s"}});
         let object = allowed_map("m");
-        let (refused, others_took) = futures::join!(post(&api, MAPS, &object), async {
+        let (refused, others_duration) = futures::join!(post(&api, MAPS, &object), async {
             let started = tokio::time::Instant::now();
             for _ in 0..20 {
                 assert_created(&post(&api, SECRETS, &secret).await);
@@ -41,8 +41,8 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
         });
         refused.fails(500, "InternalError");
         assert!(
-            others_took.as_millis() < 900,
-            "{path}: others waited {others_took:?}"
+            others_duration.as_millis() < 900,
+            "{path}: others waited {others_duration:?}"
         );
         delete(&api, &format!("{VALIDATING}/a")).await;
     }
@@ -84,7 +84,7 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
 }
 
 #[actix::test]
-async fn a_webhook_may_be_behind_a_service_and_sees_dry_runs_only_if_it_wants() {
+async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     let (config, port) = hooks.behind("hooks", "/stage-1");
     let ports = json!([{"port": 443, "targetPort": port}]);

@@ -1,6 +1,6 @@
-//! [`Machines`]: nodes as separate processes (`kagero run`) that are not restarted, and a way to cut one off.
+//! [`Machines`]: nodes as separate processes (`kagero run`) that are not restarted. A [`Proxy`] can disconnect a node.
 //!
-//! It does not use Docker. It also does not use `kagero dev`, because that restarts killed nodes.
+//! This module does not use Docker. It also does not use `kagero dev`, because that command restarts killed nodes.
 
 #![allow(
     dead_code,
@@ -113,7 +113,7 @@ impl Machines {
     /// The machine of this name.
     pub fn get(&self, name: &str) -> &Machine {
         let found = self.all.iter().find(|machine| machine.name == name);
-        found.unwrap_or_else(|| panic!("no {name}"))
+        found.unwrap_or_else(|| panic!("there is no machine {name}"))
     }
 
     /// Kills a node, and those of these pods that run on it.
@@ -201,7 +201,8 @@ impl Drop for Machines {
     }
 }
 
-/// Processes whose environment mentions this directory. That includes pods' processes, because their volumes are in it.
+/// Processes whose environment mentions this directory. Pods' processes match too, because the directory contains
+/// their volumes.
 fn processes_in(directory: &str) -> BTreeSet<u32> {
     pids_by_variable(|variable| {
         variable
@@ -210,7 +211,7 @@ fn processes_in(directory: &str) -> BTreeSet<u32> {
     })
 }
 
-/// The processes of a pod, which have its name as their host name.
+/// The processes of a pod. They are recognised by `HOSTNAME`, which is the pod's name.
 pub fn pids_of(pod: &Value) -> BTreeSet<u32> {
     let hostname = format!("HOSTNAME={}", pod["metadata"]["name"].as_str().unwrap());
     pids_by_variable(|variable| variable == hostname.as_bytes())

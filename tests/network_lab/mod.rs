@@ -28,10 +28,11 @@ use tempfile::TempDir;
 
 use crate::dev::{KAGERO, STEP_TIMEOUT, signal, until};
 
-/// Time between two attempts to stop a runtime's keeper process, which may still be starting.
+/// Time between two attempts to stop a runtime's keeper (the parent process of its containers), which may still be
+/// starting.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: u32 = 50;
-/// The router's name among the machines. It has no node, and reaches all of them.
+/// The router's name among the machines. The router runs no node, and can reach every machine.
 pub const ROUTER: &str = "router";
 /// The image of all pods.
 pub const IMAGE: &str = "kagero.test/network:1";
@@ -419,8 +420,8 @@ impl Lab {
         serde_json::from_str(&text).map_err(|error| error.to_string())
     }
 
-    /// Creates a pod that answers with its name on the given machine, and waits until it runs. `overrides` is merged into
-    /// its spec. Returns its address.
+    /// Creates a pod on the given machine, waits until the pod runs, and returns the pod's address. The pod answers
+    /// requests with its name. `overrides` is merged into the pod's spec.
     pub fn start_pod(
         &self,
         name: &str,
@@ -534,8 +535,8 @@ impl Drop for Lab {
                 let last = &lines[lines.len().saturating_sub(30)..];
                 eprintln!("n{number}:\n{}", last.join("\n"));
             }
-            // The pods' devices disappear with the machine. This code runs in another namespace, which has none to
-            // remove.
+            // The pods' network devices disappear with the machine. This code runs in another network namespace, so
+            // the runtime has no devices to remove.
             let _ = fs::remove_file(self.options(number).run_dir.join("pod-range"));
             let cleared = catch_unwind(AssertUnwindSafe(|| self.remove_containers(number)));
             assert!(is_failing || cleared.is_ok(), "n{number} left containers");

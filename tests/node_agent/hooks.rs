@@ -6,7 +6,7 @@ use crate::common::Home;
 use crate::servers::Server;
 use crate::{deleted, pod, start};
 
-/// Runs a pod with this hook and deletes it. Its container stops at once when it is asked to.
+/// Runs a pod with this hook, and then deletes the pod. The pod's container stops at once on SIGTERM.
 async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
     let dir = Home::new();
     let mut node = start(dir.path());

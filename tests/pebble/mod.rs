@@ -79,8 +79,8 @@ impl Pebble {
             servers: [name_server, acme].map(spawn),
             files,
         };
-        // Pebble generates a new CA at each start, and serves its certificate for tests. Wait for it: an order that is
-        // sent before Pebble listens would fail, and the next attempt would come only two minutes later.
+        // Pebble generates a new CA at each start, and serves the CA's certificate. Wait until that certificate is
+        // served. An earlier ACME order would fail, and the next attempt would come only two minutes later.
         let root = format!("https://{management}/roots/0");
         until("Pebble answers", STEP_TIMEOUT, || {
             let mut curl = command("curl");
@@ -125,7 +125,8 @@ impl Drop for Pebble {
 fn write_certificates(files: &Path, address: IpAddr) {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // The server's certificate has the default name. If the CA had it too, OpenSSL would treat it as self-signed.
+    // The server's certificate has the default name. If the CA had the same name, OpenSSL would treat the server's
+    // certificate as self-signed.
     let name = &mut authority.distinguished_name;
     name.push(DnType::CommonName, "authority of this test");
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();

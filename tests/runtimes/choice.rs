@@ -12,12 +12,12 @@ use crate::{in_pod, start};
 /// A command prefix that runs the program as a non-root user. That user can still use root's files and Docker's socket.
 const NOT_ROOT: &str = "unshare --map-user 1000 --map-group 1000";
 const NO_DOCKER: &str = "DOCKER_HOST=unix:///no/such/socket";
-/// A node that finds no cluster.
+/// The arguments for a node that finds no cluster.
 const NODE_ARGUMENTS: &str =
     "run --seeds 127.0.0.1:1 --listen 127.0.0.1:0 --api 127.0.0.1:0 --cloud none";
 
-/// Runs the program in a directory and returns its output, up to the line that contains the text in `stop_at`. Then sends
-/// it the signal in `stop_at`.
+/// Runs the program in a directory. `stop_at` is a text and a signal. When the program prints a line with that text,
+/// the program gets the signal. Returns the output up to that line.
 fn output_of(
     directory: &Path,
     env_prefix: &str,

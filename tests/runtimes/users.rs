@@ -7,12 +7,12 @@ use crate::node::{Kind, Node, on_new_node};
 use crate::{pods, run};
 
 with_each_runtime! {
-    a_pod_that_needs_its_own_users_never_gets_the_hosts
+    a_pod_that_needs_a_user_namespace_never_runs_without_one
 }
 
 #[actix::test]
 async fn another_oci_runtime_gives_no_pod_its_own_users() {
-    let check = a_pod_that_needs_its_own_users_never_gets_the_hosts;
+    let check = a_pod_that_needs_a_user_namespace_never_runs_without_one;
     on_new_node(Kind::Runc, check).await;
 }
 
@@ -34,7 +34,7 @@ async fn host_uid_of_root(
     Ok(map.split_whitespace().nth(1).unwrap().parse().unwrap())
 }
 
-async fn a_pod_that_needs_its_own_users_never_gets_the_hosts(
+async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
     runtime: &dyn ContainerRuntime,
     node: &Node,
 ) {

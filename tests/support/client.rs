@@ -167,14 +167,14 @@ impl Lines {
             let timeout = std::time::Duration::from_secs(10);
             let piece = tokio::time::timeout(timeout, piece)
                 .await
-                .expect("a line or an end in time");
+                .expect("the watch should send a line or end in time");
             self.read.extend_from_slice(&piece?.unwrap());
         }
     }
 
     /// Reads the next event; returns its type and its object's name.
     pub async fn event(&mut self) -> (String, String) {
-        let line = self.next().await.expect("one more event");
+        let line = self.next().await.expect("the watch should send another event");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         (
             text(&line["type"]),

@@ -83,7 +83,7 @@ impl Hooks {
         json!({"url": url, "caBundle": self.ca_bundle})
     }
 
-    /// Like `at`, but through a Service, whose pods must listen at the returned port.
+    /// Like `at`, but the call goes through a Service. Also returns the target port that the Service must use.
     pub fn behind(&self, service: &str, path: &str) -> (Value, u16) {
         let service = json!({"namespace": "default", "name": service, "path": path});
         let config = json!({"service": service, "caBundle": self.ca_bundle});

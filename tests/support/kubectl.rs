@@ -184,7 +184,7 @@ impl Running {
             match tokio::time::timeout_at(deadline, self.lines.next_line()).await {
                 Ok(Ok(Some(line))) if line.contains(text) => return line,
                 Ok(Ok(Some(line))) => skipped.push(line),
-                other => panic!("{text:?} never came, but {skipped:#?}, then {other:?}"),
+                other => panic!("no line contains {text:?}; got {skipped:#?}, then {other:?}"),
             }
         }
     }

@@ -1,5 +1,5 @@
 //! [`Backend`]: replaces consensus in tests of the API. It is one actor with the real store and the real write path. A
-//! test can lower the bound of its watch history, and set the logs that it serves.
+//! test can clear the backend's watch history, and set the container logs that the backend serves.
 
 #![allow(dead_code, reason = "each suite uses a part of it")]
 
@@ -49,7 +49,7 @@ pub struct Backend {
     history_starts_after: Revision,
     watchers: Vec<(String, mpsc::Sender<Arc<Vec<Event>>>)>,
     logs: BTreeMap<String, Vec<Bytes>>,
-    /// If set, followed logs stay open without more output. It holds the senders of those logs.
+    /// The senders of followed logs. If this is `Some`, followed logs stay open, without more output.
     open_logs: Option<Vec<mpsc::Sender<Result<Bytes, Status>>>>,
     saved_state: Bytes,
 }
@@ -125,7 +125,7 @@ impl Backend {
             });
             self.publish(applied.events);
             if let Outcome::Conflict { key, .. } = applied.outcome {
-                panic!("nobody else writes, yet {key} conflicts");
+                panic!("{key} has a conflict, although there is no other writer");
             }
         }
         Ok(reply.finish(self.store.view().revision()))
@@ -214,7 +214,7 @@ impl Handler<OpenLog> for Backend {
         };
         let (sender, receiver) = mpsc::channel(pieces.len().max(1));
         for piece in pieces.into_iter().skip(skipped) {
-            sender.try_send(Ok(piece)).expect("room for every piece");
+            sender.try_send(Ok(piece)).expect("the channel has room for every piece");
         }
         if let Some(open_logs) = self.open_logs.as_mut().filter(|_| open.options.follow) {
             open_logs.push(sender);

@@ -1,8 +1,8 @@
 //! Counts which of Kubernetes' conformance tests have a test of ours, and checks what `conformance.tsv` and the READMEs
 //! say about it.
 //!
-//! A test covers the row with the same name, with `_` in place of `-`. A test that covers several rows joins their
-//! names with `_and_`. Rows of a macro at the top level of a module count as tests, too.
+//! A test covers the row of `conformance.tsv` that has the same name, with `_` in place of `-`. A test that covers
+//! several rows joins their names with `_and_`. Tests that a macro call generates from a table count, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -135,7 +135,7 @@ fn count<'a>(
     counts
 }
 
-/// The list without the reasons of rows that have a test.
+/// Returns the list, with the `reason` column cleared in each row that has a test.
 fn without_stale_reasons(list: &str, tested: &BTreeSet<&str>) -> String {
     let line = |line: &str| match Row::read(line) {
         Some(row) if tested.contains(row.name) => {
@@ -146,7 +146,7 @@ fn without_stale_reasons(list: &str, tested: &BTreeSet<&str>) -> String {
     resolve_equal_conflicts(&list.lines().map(line).collect::<String>())
 }
 
-/// A README with the current figures: `N of 464`, or a line of the table of areas.
+/// Returns a README with updated counts: each `N of 464`, and each line of the table of areas.
 fn with_figures(readme: &str, counts: &BTreeMap<&str, (usize, usize)>) -> String {
     let write = |line: &str| {
         let area = line

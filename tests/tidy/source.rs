@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn test_items_are_known() {
+    fn items_under_cfg_test_are_recognised() {
         let text = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { 1 } }\nfn c() {}\n#[cfg(test)]\nmod checks;\n";
         let source = Source::new("src/raft/log.rs", text, false);
         let at = |word: &str| source.words(word).next().unwrap();
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_whole() {
+    fn only_whole_words_match() {
         let source = Source::new("src/a.rs", "tokio my_tokio tokio::x tokios", false);
         assert_eq!(source.words("tokio").count(), 2);
         assert_eq!(source.words(".unwrap()").count(), 0);

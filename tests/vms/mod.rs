@@ -180,7 +180,8 @@ impl Vms {
         self.start(MACHINES, Some(secret));
     }
 
-    /// Kills what outlives a machine's node, its pods and their keeper, and removes its files.
+    /// Kills the processes that outlive a machine's node: the pods and their parent process, the keeper. Then removes
+    /// the machine's files.
     fn wipe(&self, machine: usize) {
         until("the machine has no processes", EXIT_TIMEOUT, || {
             let pids = run("ip", &format!("netns pids {}", Self::namespace(machine)));
