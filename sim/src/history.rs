@@ -112,7 +112,7 @@ pub enum Line {
 pub struct Leg {
     /// The node that was asked.
     pub node: String,
-    /// The revision after which it began; `None` if it asked for the initial objects.
+    /// The revision after which this leg began; `None` if the watcher asked for the initial objects.
     pub after: Option<Revision>,
     /// The events that it received.
     pub lines: Vec<Line>,
@@ -136,7 +136,7 @@ pub struct Chain {
 pub struct Position {
     /// The label by which it selects objects, if it does.
     pub selector: Option<(String, String)>,
-    /// It has received all changes up to this revision.
+    /// The watcher has received all changes up to this revision.
     pub revision: Revision,
 }
 

@@ -1,5 +1,5 @@
-//! Clients that change the same few ConfigMaps: they create, replace, patch, delete, read and list them at random
-//! nodes, and record each request with its answer for the checkers.
+//! Contenders are clients that compete for the same few ConfigMaps. Through random nodes they create, replace, patch,
+//! delete, read and list the ConfigMaps. They record each request with its answer for the checkers.
 //!
 //! They never retry, and may replace objects with an old resourceVersion, because they are meant to cause conflicts.
 
@@ -20,7 +20,7 @@ const CONTENDERS: usize = 5;
 const OBJECTS: u64 = 6;
 /// Pause between two requests of one contender.
 const REQUEST_INTERVAL_MS: (u64, u64) = (20, 300);
-/// The label of all these objects.
+/// The label that all the shared objects have.
 pub const POOL: (&str, &str) = ("pool", "contended");
 /// The label by which some watchers select, with its values.
 pub const SIDE: (&str, [&str; 2]) = ("side", ["left", "right"]);
@@ -34,8 +34,8 @@ pub(super) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
             let contender = Contender {
                 world: world.clone(),
                 number,
-                marks: 0,
-                seen: BTreeMap::new(),
+                mark_count: 0,
+                last_seen: BTreeMap::new(),
             };
             tokio::task::spawn_local(contender.run())
         })
@@ -45,9 +45,9 @@ pub(super) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
 struct Contender<W> {
     world: W,
     number: usize,
-    marks: u64,
-    /// Revision and content that it last saw of each object.
-    seen: BTreeMap<String, (Revision, Content)>,
+    mark_count: u64,
+    /// The revision and content of each object, as this contender last saw them.
+    last_seen: BTreeMap<String, (Revision, Content)>,
 }
 
 impl<W: Environment> Contender<W> {
@@ -71,17 +71,17 @@ impl<W: Environment> Contender<W> {
         }
     }
 
-    /// A text that no other request writes.
+    /// A unique text for the `MARK` key: no other request writes the same text.
     fn next_mark(&mut self) -> String {
-        self.marks += 1;
-        format!("{}-{}", self.number, self.marks)
+        self.mark_count += 1;
+        format!("{}-{}", self.number, self.mark_count)
     }
 
     fn draw_request(&mut self) -> (String, Request) {
         let name = format!("pool-{}", self.world.draw_from(0..=OBJECTS - 1));
-        let seen = self.seen.get(&name).map(|(revision, _)| *revision);
+        let last_seen = self.last_seen.get(&name).map(|(revision, _)| *revision);
         let kind = self.world.draw_from(0..=99);
-        let request = match (kind, seen) {
+        let request = match (kind, last_seen) {
             (0..15, _) => Request::Create {
                 content: self.content(),
             },
@@ -92,7 +92,7 @@ impl<W: Environment> Contender<W> {
             (35..55, _) => Request::Patch {
                 member: format!("m{}", self.world.draw_from(0..=2)),
                 value: self.next_mark(),
-                base: seen.filter(|_| self.world.draw_from(0..=1) == 1),
+                base: last_seen.filter(|_| self.world.draw_from(0..=1) == 1),
             },
             (55..62, _) => Request::Delete,
             (62, _) => {
@@ -119,12 +119,12 @@ impl<W: Environment> Contender<W> {
         }
         match &answer {
             Answer::Written(revision, content) | Answer::Found(revision, content) => {
-                self.seen.insert(name.clone(), (*revision, content.clone()));
+                self.last_seen.insert(name.clone(), (*revision, content.clone()));
             }
             // After half of the conflicts the contender keeps what it saw, and so tries an old revision again.
             Answer::Conflict if self.world.draw_from(0..=1) == 1 => {}
             Answer::Missing | Answer::Deleted | Answer::Conflict => {
-                self.seen.remove(&name);
+                self.last_seen.remove(&name);
             }
             _ => {}
         }

@@ -41,7 +41,7 @@ pub(crate) trait Environment: Clone + 'static {
     /// The number of the outage that is being measured, if there is one.
     fn outage(&self) -> Option<u64>;
 
-    /// Records that a write was acknowledged that was sent during this outage.
+    /// Records the acknowledgement of a write that the probe client sent during the given outage.
     fn measure_probe(&self, _outage: u64, revision: u64) {
         self.measure_write(revision);
     }

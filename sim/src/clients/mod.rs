@@ -29,6 +29,6 @@ pub(crate) fn start_writing(world: &impl Environment) -> Vec<JoinHandle<()>> {
 pub(crate) fn random_machine(world: &impl Environment) -> (Client, String) {
     let machines = world.machines();
     let chosen = world.draw_from(0..=machines.len() as u64 - 1);
-    let name = machines[usize::try_from(chosen).expect("a handful of machines")].clone();
+    let name = machines[usize::try_from(chosen).expect("a small index fits into usize")].clone();
     (world.client(&name).with_deadline(REQUEST_TIMEOUT), name)
 }

@@ -1,8 +1,8 @@
 //! Writes continually during outages, so that a measured run (`sim measure`, `sim chaos`) shows exactly when writes are
 //! served again.
 //!
-//! The other clients cannot show this, because most of them are waiting for the dead machine at that time. Runs that
-//! are not measured do not use this client, because it would change their traffic. It draws no random numbers.
+//! The other clients cannot show that moment, because most of them are still waiting for the dead machine. Runs that
+//! are not measured do not use the probe, because it would change their traffic. The probe draws no random numbers.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{Environment, REQUEST_TIMEOUT};
 
-/// Pause between two rounds of writes, one to each running machine; this is the measurement's precision.
+/// Pause between two rounds. A round sends one write to each running machine. The pause limits the precision.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The probe writes Secrets, because the other clients neither read nor watch them.
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

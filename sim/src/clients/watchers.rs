@@ -1,6 +1,6 @@
-//! Clients that watch the ConfigMaps over HTTP: all of them or those with a label, beginning with a list or with the
-//! initial events. They reconnect to other nodes and continue from their last revision, or sometimes from a much older
-//! one.
+//! Clients that watch ConfigMaps over HTTP. A watcher watches all ConfigMaps, or only those with a label. It begins
+//! with a list or with the initial events. It reconnects to other nodes and continues from its last revision, or
+//! sometimes from a much older revision.
 //!
 //! They record the events that they receive; `checkers/watches.rs` judges them. A watcher has no cache: it remembers
 //! only its revision.
@@ -55,13 +55,13 @@ struct Watcher<W> {
     world: W,
     number: usize,
     selector: Option<(String, String)>,
-    /// It has received all changes up to this revision; `None` before the initial objects are complete.
+    /// The watcher has received all changes up to this revision. `None` until it has all initial objects.
     position: Option<Revision>,
 }
 
 /// Why a connection ended.
 #[derive(PartialEq, Eq)]
-enum End {
+enum ConnectionEnd {
     /// The watcher can continue at another node.
     Resumable,
     /// The server's history begins after the watcher's revision, or the initial objects were incomplete.
@@ -91,7 +91,7 @@ impl<W: Environment> Watcher<W> {
         while self.world.watching() {
             let (leg, end) = self.watch_once().await;
             chain.legs.push(leg);
-            if end == End::MustRestart {
+            if end == ConnectionEnd::MustRestart {
                 break;
             }
             self.world
@@ -129,7 +129,7 @@ impl<W: Environment> Watcher<W> {
         })
     }
 
-    async fn watch_once(&mut self) -> (Leg, End) {
+    async fn watch_once(&mut self) -> (Leg, ConnectionEnd) {
         let (client, node) = random_machine(&self.world);
         let mut leg = Leg {
             node,
@@ -149,12 +149,12 @@ impl<W: Environment> Watcher<W> {
         let end = match client.watch(&path).await {
             Ok(lines) => self.read_events(lines, &mut leg).await,
             Err(error) if error.code() == Some(410) => self.on_gone(&error.to_string(), &mut leg),
-            Err(_) => End::Resumable,
+            Err(_) => ConnectionEnd::Resumable,
         };
         self.world.count("watch: connections", 1);
         // A watcher without all initial objects has no revision from which it could continue.
         let end = if self.position.is_none() {
-            End::MustRestart
+            ConnectionEnd::MustRestart
         } else {
             end
         };
@@ -162,19 +162,19 @@ impl<W: Environment> Watcher<W> {
     }
 
     /// Handles a 410 Gone. Its message ends with the oldest revision from which a watch can continue, in brackets.
-    fn on_gone(&self, message: &str, leg: &mut Leg) -> End {
+    fn on_gone(&self, message: &str, leg: &mut Leg) -> ConnectionEnd {
         self.world.count("watch: 410 Gone", 1);
-        // This server has applied all changes itself, so it dropped old ones only because its history is bounded.
+        // A server that never restored a snapshot lacks old changes only because the size of its history is limited.
         let is_due_to_bounds = self.world.was_never_restored(&leg.node);
         self.world.count(
             "watch: 410 from a floor of history",
             u64::from(is_due_to_bounds),
         );
         leg.gone = Some(parse_floor(message).unwrap_or_default());
-        End::MustRestart
+        ConnectionEnd::MustRestart
     }
 
-    async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) -> End {
+    async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) -> ConnectionEnd {
         let duration = Duration::from_millis(
             self.world
                 .draw_from(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1),
@@ -188,7 +188,7 @@ impl<W: Environment> Watcher<W> {
                     if event["type"] == "ERROR" {
                         let status = &event["object"];
                         if status["code"] != 410 {
-                            return End::Resumable;
+                            return ConnectionEnd::Resumable;
                         }
                         let message = status["message"].as_str().unwrap_or_default();
                         return self.on_gone(message, leg);
@@ -196,10 +196,10 @@ impl<W: Environment> Watcher<W> {
                     self.record_event(&event, leg);
                 }
                 Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
-                Ok(None) | Err(_) => return End::Resumable,
+                Ok(None) | Err(_) => return ConnectionEnd::Resumable,
             }
         }
-        End::Resumable
+        ConnectionEnd::Resumable
     }
 
     fn record_event(&mut self, event: &Value, leg: &mut Leg) {

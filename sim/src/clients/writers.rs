@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 
 use super::{CONFIG_MAPS, Environment, random_machine};
 
-/// Number of writers, so that one that waits for a dead node does not stop all writes.
+/// Number of writers. There are several, so that writes continue while one writer waits for a dead node.
 const WRITERS: usize = 3;
 /// Pause between two writes of one writer.
 const WRITE_INTERVAL_MS: (u64, u64) = (50, 400);
@@ -51,7 +51,7 @@ async fn write(world: impl Environment, writer: usize) {
     }
 }
 
-/// Reads an acknowledged write from a random node, which must have it.
+/// Reads an acknowledged write from a random node. Reports a violation if the node says that the object is missing.
 async fn read_back(world: &impl Environment, name: &str) {
     let (client, _) = random_machine(world);
     if let Err(error) = client.get(&format!("{CONFIG_MAPS}/{name}")).await

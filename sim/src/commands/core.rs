@@ -1,4 +1,5 @@
-//! `sim core`: runs seeds of the core tier and prints their coverage, or runs one seed and prints its timeline.
+//! `sim core`: simulates only the consensus core and the store. Prints the coverage of many seeds, or the timeline of
+//! one seed.
 //!
 //! Only this file reads the wall clock, to show the speed; runs do not depend on it.
 

@@ -66,7 +66,7 @@ fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
             "a run's process failed: {}",
             output.status
         );
-        let text = String::from_utf8(output.stdout).context("a trace is text")?;
+        let text = String::from_utf8(output.stdout).context("the trace is not UTF-8")?;
         Ok(text.lines().map(str::to_owned).collect())
     };
     let (first, second) = (read(first)?, read(second)?);

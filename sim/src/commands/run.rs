@@ -155,18 +155,18 @@ fn play(run: &Run, jobs: &[Job<'_>]) -> Result<Totals> {
     let bar = std::io::stderr().is_terminal().then(|| bar(jobs.len()));
     let began = wall();
     let mut totals = Totals::default();
-    let mut failure = None;
+    let mut print_error = None;
     play_all(jobs, parallel_jobs(run.jobs), |job, played| {
         totals.add(job, &played);
         let result = report(run, job, &played, jobs.len(), &totals, bar.as_ref());
-        failure = result.err();
-        failure.is_none() && totals.failed.len() < FAILURES_MAX
+        print_error = result.err();
+        print_error.is_none() && totals.failed.len() < FAILURES_MAX
     });
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
     totals.took = began.elapsed();
-    failure.map_or(Ok(totals), Err)
+    print_error.map_or(Ok(totals), Err)
 }
 
 impl Totals {
@@ -247,7 +247,7 @@ fn report(
             "{name} {seed}: held ({simulated:.1} s in {real:.2} s)"
         )?;
     }
-    let text = String::from_utf8(text).context("was written as text")?;
+    let text = String::from_utf8(text).context("the report is not UTF-8")?;
     if let Some(bar) = bar {
         bar.suspend(|| print!("{text}"));
         bar.set_message(totals.progress_message());

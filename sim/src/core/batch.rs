@@ -44,7 +44,7 @@ impl Batch {
         }
     }
 
-    /// Faults and branches that never happened, if there were enough runs.
+    /// The faults and branches that never happened. Empty if a run failed, or if there were too few runs to judge.
     pub fn missed(&self) -> Vec<&'static str> {
         if self.runs < COVERED_FROM_RUNS || self.failure.is_some() {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! Liveness: after the last fault, a leader must emerge, finish pending changes and commit for all its members, and
-//! clients must get their answers. Then the final state is checked.
+//! Checks liveness. After the last fault, a leader must be elected and must finish pending membership changes. All
+//! members must apply the leader's log, and clients must get their answers. Then the final state is checked.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! [`Clients`]: write through a presumed leader, retry under the same proposal id, read from any peer, and watch.
+//! [`Clients`]: the simulated clients. They write through the peer that seems to be the leader, and retry with the same
+//! proposal id. They read from any peer, and they watch.
 //!
 //! A write is acknowledged when the peer that accepted it applies the entry with its index and term, not earlier.
 //! The checkers compare the cluster's later state with the responses that clients received.
@@ -78,7 +79,7 @@ impl World {
             40..50 => self.retry(peer),
             50..75 => self.read(peer),
             75..92 => {
-                // A peer that wrongly believes it is the leader must detect that when it gets a request.
+                // A peer that wrongly believes that it is the leader must notice its mistake when it gets a read.
                 for leader in self.self_declared_leaders() {
                     self.read(leader);
                 }
@@ -129,7 +130,7 @@ impl World {
         self.propose(to, vec![number]);
     }
 
-    /// Creates a command: it writes one or two keys, sometimes only if a key is still as a client may have seen it.
+    /// Creates a command that writes one or two keys. Some commands are conditional on the first key's revision.
     fn new_command(&mut self) -> u64 {
         let number = self.clients.next_number();
         let mut keys = KEYS.choose_multiple(&mut self.rng, 2).copied();
@@ -245,7 +246,7 @@ impl World {
                 self.coverage.mark(Mark::ProposalLost);
                 continue;
             }
-            // If it is missing, another peer has already acknowledged this write, and this is a repeat.
+            // If the write is missing here, another peer has already acknowledged it, and this entry is a retry.
             if let Some(write) = self.clients.unacknowledged.remove(&number) {
                 self.coverage.mark(Mark::Acknowledged);
                 let at = (index, term);

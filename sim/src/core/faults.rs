@@ -1,8 +1,8 @@
 //! Injects random faults every few milliseconds: crashes, pauses, cuts, wrong clocks, wrong reports of dead peers, and
 //! foreign messages.
 //!
-//! Any fault may happen at any time, with one exception: no peer crashes if some peer knows a configuration that would
-//! then have no living quorum. Only a new epoch could recover from that, which this tier does not test.
+//! Any fault may happen at any time, with one exception: a crash must leave a living quorum in every configuration that
+//! any peer knows. Only a new epoch could recover from a lost quorum, and `sim core` does not test new epochs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -85,8 +85,8 @@ impl World {
         }
     }
 
-    /// Cuts one direction between two peers, or cuts one or two peers off from the rest; some are then reported
-    /// unreachable.
+    /// Cuts one direction of the link between two peers, or isolates one or two peers from the rest. Some peers are
+    /// then told that a peer on the other side is unreachable.
     fn cut(&mut self) {
         let peers: Vec<PeerId> = self.peers.keys().copied().collect();
         if self.chance(400) {
@@ -197,8 +197,8 @@ impl World {
         self.queue.push(self.now + pause, Event::Resume(id));
     }
 
-    /// Continues a paused peer. Its clock has jumped, and it may read the waiting messages before or after it notices
-    /// that.
+    /// Resumes a paused peer. Its clock has jumped ahead. The peer reads its waiting messages either before or after
+    /// the tick in which it notices the jump.
     pub(super) fn resume(&mut self, id: PeerId) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.paused) else {
             return;

@@ -1,7 +1,7 @@
 //! [`History`]: remembers all peers, dead ones included: the entries that each had, votes, configurations, and
 //! committed entries.
 //!
-//! It only records, and reads only that part of a log which a step may have changed; the checkers judge.
+//! `History` only records; the checkers judge. After a step it reads only the part of the log that may have changed.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ pub struct Written {
 pub struct Committed {
     /// The entry.
     pub entry: Entry,
-    /// The lowest term in which a peer knew that it is committed.
+    /// The lowest term in which some peer knew that the entry is committed.
     pub seen: Term,
 }
 
@@ -117,7 +117,7 @@ impl History {
     pub fn configuration_at(&self, index: Index) -> &Configuration {
         let known = self.committed_configurations.iter().rev();
         let mut known = known.filter(|(at, _)| *at <= index);
-        &known.next().expect("the first is at 0").1
+        &known.next().expect("index 0 has a configuration").1
     }
 
     /// The newest configuration that a peer knew before its step.
@@ -129,7 +129,7 @@ impl History {
         }
     }
 
-    /// Records a step; returns what it wrote.
+    /// Records a step. Returns which log entries the step wrote.
     pub fn observe(
         &mut self,
         peer: PeerId,

@@ -1,4 +1,5 @@
-//! Changes the membership: at random, or only as the shipped membership plan wants.
+//! Changes the membership. A run makes either random changes, or only the changes that the product's `plan_membership`
+//! asks for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::coverage::Mark;
 use super::faults::PEERS_MAX;
 use super::world::{World, contact};
 
-/// Limits for the membership plan, shorter than the shipped ones.
+/// Limits for the membership plan. They are lower than the product's defaults.
 const MEMBER_SILENT_MAX: Duration = Duration::from_millis(400);
 const STANDBYS_MAX: usize = 1;
 const VOTERS_WANTED: usize = 3;

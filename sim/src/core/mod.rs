@@ -2,10 +2,12 @@
 //! thousands per minute.
 //!
 //! A run is a function of its seed, which determines the voters, clocks, network, faults and clients (`weather.rs`).
-//! First comes the storm: messages are lost, doubled, late or cut in one direction, peers die, pause and join, clocks
-//! are wrong, and voters change. Then faults end, and the cluster must work again within a time limit. The checkers run
-//! after every step of every peer, one property per file. This tier does not test recovery from the loss of a majority,
-//! nor anything between the core and a client; the simulation of whole clusters does.
+//! The first phase is the storm, the time with faults. Messages are lost, doubled or late, and links are cut. Peers
+//! die, pause and join. Clocks are wrong, and voters change. Then the faults end, and the cluster must work again
+//! within a time limit. The checkers, one per file, run after every step of every peer.
+//!
+//! This tier does not test recovery from the loss of a majority, or the layers between the core and a client. The
+//! simulation of whole clusters tests those.
 
 pub mod batch;
 mod calm;

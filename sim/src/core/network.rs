@@ -11,7 +11,7 @@ use kagero::raft::{Envelope, PeerId};
 /// A future event.
 #[derive(Clone, Debug)]
 pub enum Event {
-    /// A message arrives; the number counts all sent messages.
+    /// A message arrives. The number is the message's position among all sent messages.
     Arrive(Box<Envelope>, u64),
     /// A state machine has encoded the snapshot that its core requested.
     SnapshotEncoded(PeerId),
@@ -20,27 +20,27 @@ pub enum Event {
 }
 
 #[derive(Debug)]
-struct Due {
+struct ScheduledEvent {
     at: Duration,
     number: u64,
     event: Event,
 }
 
-impl PartialEq for Due {
+impl PartialEq for ScheduledEvent {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
     }
 }
 
-impl Eq for Due {}
+impl Eq for ScheduledEvent {}
 
-impl PartialOrd for Due {
+impl PartialOrd for ScheduledEvent {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Due {
+impl Ord for ScheduledEvent {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.at, self.number).cmp(&(other.at, other.number))
     }
@@ -49,16 +49,16 @@ impl Ord for Due {
 /// All future events.
 #[derive(Debug, Default)]
 pub struct Queue {
-    due: BinaryHeap<Reverse<Due>>,
-    numbers: u64,
+    due: BinaryHeap<Reverse<ScheduledEvent>>,
+    pushed_count: u64,
 }
 
 impl Queue {
     /// Adds an event.
     pub fn push(&mut self, at: Duration, event: Event) {
-        self.numbers += 1;
-        let number = self.numbers;
-        self.due.push(Reverse(Due { at, number, event }));
+        self.pushed_count += 1;
+        let number = self.pushed_count;
+        self.due.push(Reverse(ScheduledEvent { at, number, event }));
     }
 
     /// The time of the next event.

@@ -59,7 +59,7 @@ pub struct Machine {
     pub store: Store,
     /// The last index applied.
     pub applied: Index,
-    /// The revision at which its history begins: that of its snapshot, or 0.
+    /// The revision at which the store's watch history begins: the revision of the restored snapshot, or 0.
     pub history_start: Revision,
 }
 

@@ -1,5 +1,5 @@
-//! [`Weather`]: the parameters of a run, drawn from its seed: network, clocks, faults and their duration; and the
-//! core's configuration.
+//! [`Weather`]: the parameters of a run, drawn from its seed. They describe the network, the clocks, the faults and how
+//! long the faults last. This file also draws the core's configuration.
 //!
 //! Most runs are short, because most bugs need few simultaneous faults. Some are long, for events that need a second
 //! without faults (promotion) or several elections.
@@ -11,7 +11,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-/// The heartbeat of every run; the election timeout is ten of them.
+/// The heartbeat interval of every run. The election timeout is ten times as long.
 pub const HEARTBEAT: Duration = Duration::from_millis(10);
 /// The election timeout of every run.
 pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
@@ -76,28 +76,28 @@ impl Weather {
             80..98 => rng.random_range(200..600),
             _ => rng.random_range(1_000..2_500),
         };
-        let pick = |rng: &mut StdRng, from: &[u32]| *from.choose(rng).expect("not empty");
+        let pick = |rng: &mut StdRng, from: &[u32]| *from.choose(rng).expect("the list is not empty");
         Self {
-            initial_voters: *[1, 2, 3, 3, 3, 4, 5].choose(rng).expect("not empty"),
+            initial_voters: *[1, 2, 3, 3, 3, 4, 5].choose(rng).expect("the list is not empty"),
             storm: millis(storm),
             lost: pick(rng, &[0, 0, 20, 100, 300]),
             doubled: pick(rng, &[0, 50, 200]),
             very_late: pick(rng, &[0, 0, 10, 50]),
-            latency_max: millis(*[1, 4, 12, 40].choose(rng).expect("not empty")),
+            latency_max: millis(*[1, 4, 12, 40].choose(rng).expect("the list is not empty")),
             steady: rng.random_ratio(1, 4),
             crashes: pick(rng, &[0, 5, 30]),
             pauses: pick(rng, &[0, 0, 10, 40]),
             changes: if planned { 0 } else { pick(rng, &[0, 30, 150]) },
             cuts: pick(rng, &[0, 20, 100]),
             repairs: pick(rng, &[20, 60]),
-            // No jumps: before a promotion the plan measures one second on the leader's clock, and a checker relies on
-            // that.
+            // Runs that follow the membership plan have no clock jumps. Before a promotion the plan waits one second on
+            // the leader's clock, and a checker relies on that second being exact.
             jumps: if planned { 0 } else { pick(rng, &[0, 0, 10]) },
             transfers: pick(rng, &[0, 10, 40, 250]),
             foreign_messages: pick(rng, &[0, 5, 20]),
             skewed: !planned && rng.random_ratio(1, 4),
             planned,
-            request_gap_max: millis(*[4, 12, 30].choose(rng).expect("not empty")),
+            request_gap_max: millis(*[4, 12, 30].choose(rng).expect("the list is not empty")),
             fault_gap_max: millis(10),
         }
     }
@@ -128,7 +128,7 @@ impl Weather {
 
 /// The core's configuration for a run, with limits so small that all are reached.
 pub fn config(rng: &mut StdRng) -> Config {
-    let snapshot_chunk_bytes = *[64, 256, 1_024].choose(rng).expect("not empty");
+    let snapshot_chunk_bytes = *[64, 256, 1_024].choose(rng).expect("the list is not empty");
     let log_entries_kept = rng.random_range(0..20);
     // In a quarter of the runs a leader becomes idle whenever two requests are a heartbeat apart.
     let may_idle = log_entries_kept % 4 == 0;

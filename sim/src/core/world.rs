@@ -391,7 +391,7 @@ impl World {
         } else {
             self.random_up_to(self.weather.latency_max)
         };
-        // An old TimeoutNow does most harm, so delay some.
+        // A late TimeoutNow does more harm than other late messages, so TimeoutNow is delayed more often.
         let may_delay_timeout_now =
             self.weather.very_late > 0 && envelope.message == Message::TimeoutNow;
         if self.chance(self.weather.very_late) || may_delay_timeout_now && self.chance(300) {
@@ -469,7 +469,7 @@ impl World {
         }
     }
 
-    /// Writes a line into the timeline that does not belong to a step.
+    /// Adds a line to the timeline for an event that is not a step, such as a fault.
     pub(super) fn note(&mut self, text: impl FnOnce(&Self) -> String) {
         if self.sink.is_some() {
             let line = trace::note(self.now, &text(self));

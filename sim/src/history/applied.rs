@@ -4,9 +4,9 @@
 //! individually by some replica, so all replicas together leave no gap. If there is a gap anyway,
 //! [`AppliedHistory::gaps`] returns it and the run fails, because requests in the gap cannot be checked.
 //!
-//! A later epoch begins with a survivor's state or with a snapshot, whatever the epoch before it did after that point.
-//! This initial state is part of the history ([`AppliedHistory::initial_states`]), as if every object had changed at
-//! once.
+//! A recovery or a restore starts a new epoch. The new epoch begins with a survivor's state or with a snapshot, so the
+//! last changes of the previous epoch may be missing. The initial state is part of the history
+//! ([`AppliedHistory::initial_states`]), as if every object had changed at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -45,7 +45,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// Reads it from an object's JSON.
+    /// Reads the content from an object's JSON.
     pub fn of(object: &Value) -> Self {
         let map = |value: &Value| -> BTreeMap<String, String> {
             let entries = value.as_object().into_iter().flatten();
@@ -104,7 +104,7 @@ pub struct AppliedHistory {
     /// Like `initial_states`, but with the whole store, as replicas showed it.
     beginnings: BTreeMap<Revision, EpochStart>,
     /// The revision after each log entry, by epoch and index; with the lowest term in which a replica was seen there.
-    reached: BTreeMap<(u64, Index), (Term, Revision)>,
+    revision_by_entry: BTreeMap<(u64, Index), (Term, Revision)>,
     /// The newest revision that each process was seen at, by epoch.
     newest_by_process: BTreeMap<(u64, PeerId), Revision>,
     /// First revisions of replicas' histories that began with a snapshot.
@@ -275,15 +275,15 @@ impl AppliedHistory {
     /// Records how far a replica had applied its log.
     pub fn record_progress(&mut self, progress: AppliedProgress) {
         let entry = (progress.epoch, progress.applied);
-        let slot = self.reached.entry(entry);
+        let slot = self.revision_by_entry.entry(entry);
         let (term, _) = slot.or_insert((progress.term, progress.revision));
         *term = progress.term.min(*term);
     }
 
-    /// The last log entry up to `index` that a replica was seen to have applied in a term up to `term`, with its
-    /// revision.
+    /// The index and revision of the last entry up to `index` that some replica was seen to have applied. Only replicas
+    /// whose term was at most `term` count.
     pub fn last_applied(&self, epoch: u64, term: Term, index: Index) -> Option<(Index, Revision)> {
-        let mut entries = self.reached.range((epoch, 0)..=(epoch, index));
+        let mut entries = self.revision_by_entry.range((epoch, 0)..=(epoch, index));
         entries
             .rfind(|(_, (seen_term, _))| *seen_term <= term)
             .map(|((_, index), (_, revision))| (*index, *revision))
@@ -339,7 +339,7 @@ impl AppliedHistory {
         store
     }
 
-    /// Turns the store at the previous revision into the store at this one; false if no replica was seen applying it.
+    /// Applies the changes of `revision` to `store`. Returns false if no replica was seen applying that revision.
     pub fn advance(&self, store: &mut StoreFingerprints, revision: Revision) -> bool {
         let applied = self.revisions.get(&revision);
         applied
@@ -526,9 +526,9 @@ async fn tap_changes(
         else {
             return;
         };
-        // The history of a replica that was there from the start reaches back to the epoch's beginning; one that
-        // received a snapshot begins later. In that case ask again at once, without a pause: the process may end a
-        // moment later, and a client may already know where its history begins.
+        // The history of a replica that was there from the start reaches back to the epoch's beginning. A replica that
+        // received a snapshot refuses the first watch, so send the second watch without a pause. Otherwise the process
+        // could end before its floor (the start of its history) is recorded, while a client already knows that floor.
         let mut is_opened = false;
         for after in starts {
             let prefix = String::new();

@@ -1,5 +1,6 @@
-//! [`EpochStart`]: the state with which a later epoch began, as fingerprints of the whole store, and the product's own
-//! record of the recovery or restore. `checkers/initial_states.rs` judges it.
+//! [`EpochStart`]: the state with which an epoch began after a recovery or a restore. It holds fingerprints of the
+//! whole store, and the ConfigMap in which the product describes the recovery or restore (the "record").
+//! `checkers/initial_states.rs` checks this state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use serde_json::Value;
 
 use crate::history::applied::{InitialState, WATCHED_PREFIX, state};
 
-/// Number of low bits of a revision, below its epoch, as the store documents them.
+/// A revision has its epoch in the high bits, above this many low bits. The store documents this layout.
 const EPOCH_BITS: u32 = 40;
 /// Key prefix, followed by an epoch. The value is the last revision that is certainly in the epoch's initial state.
 const EPOCH_BEGAN_PREFIX: &str = "kagero-generation-began/";
@@ -74,14 +75,14 @@ pub struct EpochStart {
     pub store: StoreFingerprints,
     /// The objects that clients watch.
     pub watched: InitialState,
-    /// The epoch's records; there must be one.
+    /// The epoch's restore and recovery records. A correct epoch has one record.
     pub origins: Vec<Origin>,
     /// The last revision that the epoch declares certainly committed.
     pub committed: Option<Revision>,
 }
 
 impl EpochStart {
-    /// Reads it from a replica at the epoch's first revision.
+    /// Reads the state from a replica that is at the epoch's first revision.
     pub fn of(view: &View, epoch: u64) -> Self {
         let restore = record(view, "restore", epoch).map(Origin::Restore);
         let recovery = record(view, "recovery", epoch).map(Origin::Recovery);

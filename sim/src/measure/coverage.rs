@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_is_forgotten_and_nothing_else() {
+    fn forgetting_a_group_keeps_the_other_groups() {
         let mut coverage = Coverage::default();
         coverage.add_all([("raft: election_won", 3), ("raft-like: else", 1)]);
         coverage.forget("raft");

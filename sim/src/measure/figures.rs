@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 pub enum Figure {
     /// From the leader's death until a client's write is acknowledged by its successor.
     Failover,
-    /// From a voter's death until all wanted voters live. Further deaths in this time prolong it.
+    /// From a voter's death until the wanted number of voters is alive again. Further deaths prolong this time.
     FullRedundancy,
-    /// Like `FullRedundancy`, but counted from the start of the last process that now votes, if that is later. So it
-    /// excludes the time in which machines were away.
+    /// Like `FullRedundancy`, but the time starts when the newest voter's process started, if that was after the death.
+    /// So this figure excludes the time in which machines were away.
     Replacement,
     /// From the operator's confirmation, or from the return of the last necessary process, until a client's write is
     /// acknowledged in the new epoch.
@@ -24,7 +24,7 @@ pub enum Figure {
     RecoveryPoint,
     /// Number of acknowledged writes that were lost with a majority or with all nodes.
     LostWrites,
-    /// From the moment when the leader's process learns that its machine will be taken away, until another one leads.
+    /// From the moment when the leader's process learns that its machine will be taken away, until another node leads.
     HandOver,
     /// From the moment when a machine's process learns of its termination until its pods also run on other machines.
     Replaced,
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn figures_of_many_runs_are_samples_together() {
+    fn merging_keeps_the_samples_of_both_runs() {
         let (mut one, mut other) = (Figures::default(), Figures::default());
         one.time(Figure::Failover, Duration::from_millis(300));
         other.time(Figure::Failover, Duration::from_millis(500));

@@ -39,7 +39,7 @@ struct Outage {
     since: Duration,
     /// Only a leader with a later epoch or term ends the outage.
     failed_term: LeaderTerm,
-    /// The store's revision when such a leader began; only a later write ends the outage.
+    /// The store's revision when the new leader began to lead. Only a later write ends the outage.
     leads_after: Option<Revision>,
 }
 
@@ -99,7 +99,7 @@ impl Meter {
         }
     }
 
-    /// Records that a disaster happens now; lost writes are counted only after one.
+    /// Records that a disaster (the loss of a majority or of all nodes) happens now. Only then are lost writes counted.
     pub(crate) fn on_disaster(&mut self, now: Duration) {
         self.disaster_at.get_or_insert(now);
     }
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_ends_with_a_write_that_the_next_leader_took() {
+    fn a_failover_ends_when_the_next_leader_commits_a_write() {
         let mut meter = Meter::default();
         let (old, new) = (
             soft_state(1, 3, true, &[1, 2, 3]),

@@ -62,7 +62,7 @@ impl Trace {
         self.push(turmoil::sim_elapsed().unwrap_or_default(), "world", message);
     }
 
-    /// Adds such a line with a given time; for the driver, which runs outside of simulated time.
+    /// Like [`Trace::note`], but with a given time. The driver needs this, because it runs outside of simulated time.
     pub fn note_at(&self, at: Duration, message: &str) {
         self.push(at, "world", message);
     }
@@ -111,7 +111,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    /// Whether to record this: the program's own events, and turmoil's span around each host's turn.
+    /// Whether to record an event or span. Only the product's events and turmoil's span for each host are recorded.
     fn should_record(&self, metadata: &Metadata<'_>) -> bool {
         if metadata.is_span() {
             return metadata.name() == "node";

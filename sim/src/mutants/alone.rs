@@ -1,12 +1,12 @@
-//! Records which mutants each property finds alone, i.e. with the assertions of core and store off, and without other
-//! properties that could end the run first. This shows that a checker works even if it is never the first to find a
-//! bug.
+//! Records which mutants (known bugs) the checker of each property finds alone. "Alone" means that the assertions of
+//! core and store are off, and that no other checker can end the run first. The result shows that a checker works, even
+//! if it is never the first to find a bug.
 
 use std::collections::BTreeMap;
 
 use crate::core::checkers::PROPERTIES;
 
-/// Pairs of a property and a mutant that was made for it: the property must find it alone.
+/// Pairs of a property and a mutant that violates the property. The property's checker must find the mutant alone.
 pub(super) const TARGETED_MUTANTS: &[(&str, &str)] = &[
     ("acknowledged", "leader_gives_up_its_end"),
     ("append_only", "leader_gives_up_its_end"),
@@ -111,7 +111,7 @@ impl FindingsByProperty {
         lines
     }
 
-    /// Lists the mutants that properties should have found but did not. `all` is true if every mutant was run.
+    /// Lists the mutants that properties should have found but did not. `has_run_all` is true if every mutant was run.
     pub(super) fn failures(&self, has_run_all: bool) -> Vec<String> {
         let mut failures = self.missed.clone();
         let is_exempt =
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_property_that_finds_nothing_is_reported() {
-        let found = parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("well formed");
+        let found = parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("the output is valid");
         assert_eq!(format_cell(&found), "votes 3, election_safety 7");
         assert_eq!(parse_probe_output("votes 3\n"), None, "the probe died");
         let mut alone = FindingsByProperty::default();

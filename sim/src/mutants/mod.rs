@@ -1,5 +1,5 @@
-//! Mutation tests: known bugs are put into the consensus core and the store, one at a time, and the core tier must find
-//! each within its number of seeds.
+//! Mutation tests. A mutant is a known bug that is put into the consensus core or the store, one at a time. The core
+//! tier (`sim core`) must find each mutant within that mutant's `budget` of seeds.
 //!
 //! A mutant replaces a few exact texts, so product code needs no switches. The replacements are made in a copy of the
 //! sources in `target/mutants`, a small crate that builds in seconds. A normal test checks that every text still occurs
@@ -22,7 +22,7 @@ pub struct Mutant {
     pub name: &'static str,
     /// What is wrong.
     pub about: &'static str,
-    /// It must be found with the seeds from 1 to this number.
+    /// One of the seeds from 1 to this number must find the bug.
     pub budget: u64,
     /// The replacements that make the bug.
     pub patches: &'static [Patch],

@@ -29,8 +29,8 @@ const PROBE: &str = include_str!("probe.rs");
 const LIBRARY: &str = include_str!("library.rs.in");
 /// The unchanged code must pass this many seeds first; otherwise the results would mean nothing.
 const UNMUTATED_SEEDS: u64 = 300;
-/// Number of seeds that are played to their ends, to see what each property finds alone. If a property has not found
-/// the mutant that was made for it by then, more seeds follow, up to the mutant's budget.
+/// Number of seeds that are played to their ends, to see what each property finds alone. More seeds follow, up to the
+/// mutant's budget, if a property that must find the mutant has not found it yet.
 const ALONE_SEEDS: u64 = 30;
 /// Time limit of a probe, for mutants that loop within one step.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -64,7 +64,7 @@ fn wall() -> Instant {
     Instant::now()
 }
 
-/// Runs the mutants; true if each was found within its budget, and every property found one alone.
+/// Runs the mutants. Returns true if each mutant was found within its budget, and each property found a mutant alone.
 pub fn run(args: &MutantsArgs) -> Result<bool> {
     let is_selected = |mutant: &&Mutant| {
         let only = args.only.as_ref();
@@ -342,7 +342,7 @@ mod tests {
         }
         let mut names = BTreeSet::new();
         for mutant in all() {
-            assert!(names.insert(mutant.name), "two of {}", mutant.name);
+            assert!(names.insert(mutant.name), "two mutants are named {}", mutant.name);
             let files: BTreeSet<&str> = mutant.patches.iter().map(|patch| patch.0).collect();
             for file in files {
                 let source = sources.iter().find(|(path, _)| path == file);

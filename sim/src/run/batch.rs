@@ -15,14 +15,14 @@ pub struct Job<'a> {
     pub scenario: &'static Scenario,
     /// The seed.
     pub seed: u64,
-    /// The faults, if not those drawn from the seed.
+    /// Faults that replace the faults drawn from the seed.
     pub schedule: Option<&'a Schedule>,
     /// Whether a client writes during outages.
     pub probed: bool,
 }
 
-/// Plays all jobs without traces, at most `parallelism` in parallel. Calls `report` with each finished run, in any
-/// order, until it returns false.
+/// Plays all jobs without traces, at most `parallelism` at once. Calls `report` with each finished run, in any order.
+/// Stops when `report` returns false.
 pub fn play_all(
     jobs: &[Job<'_>],
     parallelism: usize,

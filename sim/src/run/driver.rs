@@ -1,8 +1,8 @@
 //! Runs one simulation: starts a host for each machine and one for the clients, then injects faults and checks
 //! properties between the steps.
 //!
-//! Scenarios ask for faults through [`World`], or a schedule contains them. Only this driver can stop a host, so it
-//! injects them all. `settle.rs` does the final checks.
+//! A fault comes from a schedule, or a scenario asks for it through [`World`]. The driver injects all faults, because
+//! only the driver can stop a host. `settle.rs` does the final checks.
 
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
@@ -34,8 +34,8 @@ pub(crate) const LATENCY_MS: (u64, u64) = (1, 10);
 /// turmoil panics when a connection's backlog is full.
 const TCP_CAPACITY: usize = 65_536;
 const PEER_PORT: u16 = 7443;
-/// turmoil never frees the port of a refused connection, and panics when no port is free. With its default of 16,384
-/// ports, that happened in a simulated month.
+/// turmoil never frees the port of a refused connection, and panics when no port is free. Its default of 16,384 ports
+/// was used up within a simulated month.
 const PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 

@@ -1,11 +1,11 @@
-//! Shrinks the schedule of a failing run to the faults without which it does not fail.
+//! Shrinks the schedule of a failing run to the faults that are needed to make the run fail.
 //!
 //! Uses delta debugging (Zeller and Hildebrandt, Simplifying and isolating failure-inducing input, 2002): it leaves out
 //! smaller and smaller parts as long as the rest still fails. Any failure counts; the last one is printed at the end.
 
 use crate::world::faults::Schedule;
 
-/// Returns the smallest schedule found for which `fails` is still true; no single fault can be left out of it.
+/// Returns a small schedule for which `fails` is still true. Without any one of its faults, `fails` would be false.
 pub fn minimise(schedule: &Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> Schedule {
     let mut smallest = schedule.clone();
     let mut parts = 2;
@@ -39,14 +39,14 @@ mod tests {
             faults.iter().any(|planned| planned.fault == Fault::Lose)
                 && faults.iter().any(|planned| planned.fault == Fault::Pause)
         };
-        assert!(fails(&schedule), "a seed that has both");
+        assert!(fails(&schedule), "the schedule should have both faults");
         let smallest = minimise(&schedule, fails);
         assert_eq!(smallest.len(), 2);
         assert!(fails(&smallest));
     }
 
     #[test]
-    fn a_failure_that_needs_no_fault_leaves_none() {
+    fn the_schedule_becomes_empty_if_the_failure_needs_no_fault() {
         let schedule = draw(3, &Shape::storm(7));
         assert!(minimise(&schedule, |_| true).is_empty());
     }

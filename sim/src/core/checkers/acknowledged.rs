@@ -1,5 +1,5 @@
-//! No acknowledged proposal is lost: it is committed at the index reported to the client, and stays in the state.
-//! Proposing it again changes nothing.
+//! No acknowledged proposal is lost. The proposal is committed at the index that the client was told, and its effect
+//! stays in the state. Repeating the proposal changes nothing.
 
 use bytes::Bytes;
 use kagero::raft::{Index, Payload, Term};
@@ -47,8 +47,8 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// Checks all acknowledgements at the end of a run. The leader has applied the log up to `applied`, and has this
-    /// store.
+    /// Checks all acknowledgements at the end of a run. `store` is the leader's store, and `applied` is the last index
+    /// that the leader has applied.
     pub fn check(
         &self,
         model: &Model,

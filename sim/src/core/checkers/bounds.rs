@@ -6,8 +6,8 @@ use kagero::raft::Role;
 
 use super::{CauseKind, Step, Verdict, ensure};
 
-/// For lagging members a leader keeps up to this many times as much log as usual, beside the size of the snapshot in
-/// transfer.
+/// While a member lags, the leader may keep this many times the usual log size, plus the size of the snapshot that it
+/// is sending.
 const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
 /// Size that the log adds to each entry's payload; the limit for uncommitted bytes counts only payloads.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
@@ -40,7 +40,7 @@ pub fn check(step: &Step<'_>) -> Verdict {
     })?;
     if let CauseKind::Propose(payloads) = step.cause.why {
         let accepted = step.ready.proposed.iter().any(|(_, answer)| answer.is_ok());
-        // A batch above the limit is accepted if no other is uncommitted.
+        // A batch that exceeds the limit is accepted if there are no other uncommitted entries.
         let uncommitted_max = config.uncommitted_bytes_max.max(payloads * ENTRY_BYTES_MAX);
         let uncommitted_max = uncommitted_max + payloads * ENTRY_OVERHEAD_BYTES;
         let uncommitted = log.uncommitted_bytes();
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!(
             check(&test_step.step()),
             Ok(()),
-            "two are committed and kept"
+            "keeping two committed entries should be allowed"
         );
     }
 
@@ -120,7 +120,7 @@ mod tests {
         let mut test_step = follower_step();
         test_step.config.inflight_messages_max = 1;
         let single_message = TestStep::sent(test_step.raft.clone(), 2, Message::TimeoutNow);
-        // The limit is five windows of five messages: for four members and, counted once more, the peer itself.
+        // The limit is 25: five messages for each of five peers (the checker counts three members, plus two).
         test_step.ready.messages = vec![single_message.ready.messages[0].clone(); 25];
         assert_eq!(check(&test_step.step()), Ok(()));
         test_step

@@ -1,5 +1,5 @@
-//! A leader that has not heard from a quorum for an election timeout of its own clock steps down (dissertation 6.2), so
-//! that its clients ask another peer.
+//! A leader must step down if it has not heard from a quorum for an election timeout (dissertation 6.2). Its clients
+//! then ask another peer. The timeout is measured on the leader's own clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ struct LeaderState {
 /// When each leader last heard from each peer, by the leader's own clock.
 #[derive(Debug, Default)]
 pub struct CheckQuorum {
-    leading: BTreeMap<PeerId, LeaderState>,
+    leader_states: BTreeMap<PeerId, LeaderState>,
 }
 
 impl CheckQuorum {
@@ -27,12 +27,12 @@ impl CheckQuorum {
     pub fn on_step(&mut self, step: &Step<'_>) -> Verdict {
         let (raft, log) = (step.raft, step.raft.log());
         if raft.role() != Role::Leader {
-            self.leading.remove(&step.peer);
+            self.leader_states.remove(&step.peer);
             return Ok(());
         }
         let index = log.configuration_index();
-        let leading = self
-            .leading
+        let state = self
+            .leader_states
             .entry(step.peer)
             .or_insert_with(|| LeaderState {
                 term: raft.term(),
@@ -40,33 +40,33 @@ impl CheckQuorum {
                 configuration: (index, step.local),
                 last_contact: BTreeMap::new(),
             });
-        if leading.term != raft.term() {
-            (leading.term, leading.since) = (raft.term(), step.local);
+        if state.term != raft.term() {
+            (state.term, state.since) = (raft.term(), step.local);
         }
-        if leading.configuration.0 < index {
-            leading.configuration = (index, step.local);
+        if state.configuration.0 < index {
+            state.configuration = (index, step.local);
         }
         if let Some(from) = step.cause.from {
-            leading.last_contact.insert(from, step.local);
+            state.last_contact.insert(from, step.local);
         }
         if !matches!(step.cause.why, CauseKind::Tick) {
             return Ok(());
         }
         let mut silence_max = step.config.election_timeout + step.config.heartbeat;
         if !step.config.idle_pause().is_zero() {
-            // A member may answer at the start of a pause. Up to half a timeout after that pause, the leader may begin
-            // a second one.
+            // An idle leader pauses its heartbeats. A member may answer at the start of a pause. The leader may begin a
+            // second pause up to half a timeout after the first pause ends.
             silence_max += 2 * step.config.idle_pause() + step.config.election_timeout / 2;
         }
         let is_recent = |at: Duration| step.local.saturating_sub(at) <= silence_max;
-        if is_recent(leading.since) || is_recent(leading.configuration.1) {
+        if is_recent(state.since) || is_recent(state.configuration.1) {
             return Ok(());
         }
-        let last_contact = |peer| {
-            let at = leading.last_contact.get(&peer);
+        let has_recent_contact = |peer| {
+            let at = state.last_contact.get(&peer);
             peer == step.peer || at.is_some_and(|at| is_recent(*at))
         };
-        ensure(is_quorum(log.configuration(), last_contact), || {
+        ensure(is_quorum(log.configuration(), has_recent_contact), || {
             format!("n{} leads on and hears no quorum", step.peer.0)
         })
     }

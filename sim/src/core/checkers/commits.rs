@@ -1,5 +1,5 @@
-//! A leader commits only entries that a quorum of the valid configuration has, and only together with an entry of its
-//! own term (dissertation 3.6.2, 4.3). The log of a dead peer, as it was at its death, counts.
+//! A leader commits an entry only if a quorum of the valid configuration has the entry. The last entry that it commits
+//! must be of its own term (dissertation 3.6.2, 4.3). A dead peer counts with the log that it had when it died.
 
 use kagero::raft::{Configuration, Index, Role, Term};
 
@@ -27,8 +27,8 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
             term(commit)
         )
     })?;
-    // The newest configuration from before the step decides for entries up to its own index. For later entries, a
-    // configuration that became valid within the step may decide.
+    // Entries up to the index of the old configuration (the newest one before the step) need a quorum of the old
+    // configuration. For later entries, a quorum of a configuration that became valid during the step is also enough.
     let old = history.configuration_before(before);
     let (configuration_index, _) = before.configuration;
     let committed_by_old = commit.min(configuration_index);

@@ -30,7 +30,7 @@ mod tests {
     use super::super::fixtures::{TestStep, entry, history_with, leader, violation_text};
     use super::*;
 
-    /// Judges n1, which leads term 2 and has the entry 2@2, against a committed entry at index 2.
+    /// Checks the new leader n1 against a committed entry at index 2. n1 leads term 2, and its entry 2 is of term 2.
     fn verdict(committed_term: u64, seen_in: u64) -> Verdict {
         let mut history = history_with(&[1, 2, 3], &[]);
         history.commit(&entry(2, committed_term, "a"), seen_in);
@@ -45,7 +45,7 @@ mod tests {
     #[test]
     fn leader_with_all_committed_entries_is_accepted() {
         assert_eq!(verdict(2, 1), Ok(()));
-        // Entries that were committed in its own term or later are not required.
+        // The leader need not have entries that were committed in its own term or later.
         assert_eq!(verdict(1, 2), Ok(()));
     }
 }

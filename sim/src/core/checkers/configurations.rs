@@ -1,6 +1,6 @@
-//! Consecutive configurations: every quorum of one overlaps every quorum of the next. A leader starts a change only
-//! when the previous one and an entry of its own term are committed (dissertation 4.1, 4.3; raft-dev 2015). The
-//! membership plan promotes only members that keep up.
+//! Checks membership changes. Every quorum of a configuration must overlap every quorum of the next configuration.
+//! A leader starts a change only after the previous change and an entry of its own term are committed (dissertation
+//! 4.1, 4.3; raft-dev 2015). The membership plan promotes only members that keep up with the leader's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -77,7 +77,7 @@ impl Configurations {
         ensure(has_committed_in_term, || {
             format!("n{peer}: change {at} before an entry of its own term was committed")
         })?;
-        ensure(overlap(old, new), || {
+        ensure(quorums_overlap(old, new), || {
             format!("the quorums of {before} and {at} can miss each other")
         })
     }
@@ -110,7 +110,7 @@ impl Configurations {
 }
 
 /// Whether every quorum of one configuration shares a peer with every quorum of the other.
-fn overlap(old: &Configuration, new: &Configuration) -> bool {
+fn quorums_overlap(old: &Configuration, new: &Configuration) -> bool {
     let halves = [&old.voters, &old.outgoing, &new.voters, &new.outgoing];
     let all: BTreeSet<PeerId> = halves.into_iter().flatten().copied().collect();
     let all: Vec<PeerId> = all.into_iter().collect();
@@ -199,14 +199,14 @@ mod tests {
     }
 
     #[test]
-    fn overlap_compares_quorums() {
-        assert!(overlap(&voters(&[1, 2, 3]), &voters(&[1, 2, 3, 4])));
-        assert!(!overlap(&voters(&[1, 2, 3]), &voters(&[3, 4, 5])));
+    fn only_configurations_whose_quorums_always_share_a_peer_overlap() {
+        assert!(quorums_overlap(&voters(&[1, 2, 3]), &voters(&[1, 2, 3, 4])));
+        assert!(!quorums_overlap(&voters(&[1, 2, 3]), &voters(&[3, 4, 5])));
         let joint = Configuration {
             outgoing: voters(&[1, 2, 3]).voters,
             ..voters(&[3, 4, 5])
         };
-        assert!(overlap(&voters(&[1, 2, 3]), &joint));
-        assert!(overlap(&joint, &voters(&[3, 4, 5])));
+        assert!(quorums_overlap(&voters(&[1, 2, 3]), &joint));
+        assert!(quorums_overlap(&joint, &voters(&[3, 4, 5])));
     }
 }

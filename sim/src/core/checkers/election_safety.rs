@@ -1,5 +1,5 @@
-//! Election safety: a term has at most one leader, and a quorum of the leader's own configuration voted for it
-//! (dissertation 3.4; joint quorums 4.3).
+//! Election safety: a term has at most one leader. A quorum of the leader's own configuration must have voted for the
+//! leader (dissertation 3.4; joint quorums 4.3).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Builds small histories for the checkers' own tests: cores that got their state through normal inputs, and steps that
-//! a correct core never makes.
+//! Builds small histories for the checkers' own tests. A test brings a consensus core into some state through normal
+//! inputs. It can then forge a step that a correct core would never make.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ pub(super) fn entry(index: Index, term: Term, text: &'static str) -> Entry {
     }
 }
 
-/// One of three voters, led by n9, with these entries, committed up to this index.
+/// A follower in a cluster of three voters that n9 leads. It has `entries`, which are committed up to `commit`.
 pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
     let mut raft = new_voter(id, &[id, 8, 9]);
     let term = entries.last().map_or(BOOTSTRAP_TERM, |last| last.term);
@@ -105,7 +105,7 @@ pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
     assert_eq!(
         raft.log().last(),
         BOOTSTRAP_INDEX + entries.len() as Index,
-        "the follower appended the entries"
+        "the follower should have appended the entries"
     );
     raft
 }

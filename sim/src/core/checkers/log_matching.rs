@@ -1,8 +1,8 @@
 //! Log matching: entries with the same index and term are equal in all logs, and so are all entries before them
 //! (dissertation 3.5).
 //!
-//! The check uses induction: every written entry must equal the first one seen with this index and term, and have the
-//! same predecessor.
+//! The check uses induction. Every written entry must equal the first entry that was seen with the same index and term.
+//! Both entries must also have the same predecessor.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn one_entry_after_two_predecessors_is_refused() {
+    fn an_entry_whose_predecessor_differs_between_logs_is_refused() {
         let mut checker = LogMatching::default();
         let one = TestStep::wrote(follower(1, &[entry(2, 2, "a"), entry(3, 3, "c")], 1));
         assert_eq!(checker.on_step(&one.step()), Ok(()));

@@ -77,7 +77,7 @@ pub struct Verdicts {
 }
 
 impl Verdicts {
-    /// Takes a checker's verdict; an error ends the run.
+    /// Records a checker's verdict. Returns the violation as an error if the run must end.
     pub fn record(&mut self, property: &'static str, verdict: Verdict) -> Result<(), Violation> {
         let Err(text) = verdict else {
             return Ok(());
@@ -154,7 +154,7 @@ pub enum CauseKind {
 pub struct Cause {
     /// The kind of cause.
     pub why: CauseKind,
-    /// The sender, if it was a message.
+    /// The sender, if the cause was a message.
     pub from: Option<PeerId>,
     /// Only entries after this index can have been written; `None` means only new entries at the end of the log.
     pub writes_after: Option<Index>,
@@ -183,9 +183,9 @@ pub struct Step<'a> {
     pub cause: &'a Cause,
     /// The result of the step.
     pub ready: &'a Ready,
-    /// The entries that it wrote.
+    /// The entries that the step wrote.
     pub written: Written,
-    /// True time.
+    /// The simulation's time, which no clock fault changes.
     pub now: Duration,
     /// The peer's own time.
     pub local: Duration,

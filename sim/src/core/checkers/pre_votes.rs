@@ -1,5 +1,5 @@
-//! A peer becomes a candidate only if a quorum of its configuration has promised its votes in a pre-vote, or if the
-//! leader demanded it (dissertation 9.6). So an isolated peer cannot raise the term and depose a leader.
+//! A peer becomes a candidate only if a quorum of its configuration has granted it a pre-vote, or if the leader sent it
+//! TimeoutNow (dissertation 9.6). So an isolated peer cannot raise the term and force the leader to step down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use kagero::raft::{Message, PeerId, Role, Term};
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
-/// The peers that granted a pre-vote, by candidate and its term.
+/// The peers that granted a pre-vote, keyed by the candidate and the candidate's term.
 #[derive(Debug, Default)]
 pub struct PreVotes {
     granted: BTreeMap<(PeerId, Term), BTreeSet<PeerId>>,

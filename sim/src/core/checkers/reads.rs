@@ -1,5 +1,5 @@
-//! Linearizable reads: a read's index covers everything that any peer had committed before the request, its state is no
-//! older, and each read is answered exactly once (dissertation 6.4).
+//! Checks that reads are linearizable (dissertation 6.4). A read's index must cover every entry that any peer had
+//! committed before the request. The state that is read must be at least as new. Each read is answered exactly once.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ struct PendingRead {
 
 /// An answered read that must wait until its peer has applied this index.
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct WaitingRead {
     tag: Tag,
     index: Index,
     min_revision: Revision,
@@ -27,7 +27,7 @@ struct Waiting {
 #[derive(Debug, Default)]
 pub struct Reads {
     asked: BTreeMap<Tag, PendingRead>,
-    waiting: BTreeMap<PeerId, Vec<Waiting>>,
+    waiting: BTreeMap<PeerId, Vec<WaitingRead>>,
 }
 
 impl Reads {
@@ -62,7 +62,7 @@ impl Reads {
             format!("n{peer} read at {index}, and {min_index} was committed before it was asked")
         })?;
         let min_revision = asked.min_revision;
-        let read = Waiting {
+        let read = WaitingRead {
             tag,
             index,
             min_revision,
@@ -71,8 +71,8 @@ impl Reads {
         Ok(())
     }
 
-    /// Checks the reads that a peer can finish now, because it has applied this index and its store has this revision.
-    /// Returns their number.
+    /// Finishes and checks the reads that waited for `peer` to apply an index up to `applied`. `revision` is the
+    /// revision of the peer's store. Returns the number of finished reads.
     pub fn serve(
         &mut self,
         peer: PeerId,
@@ -82,8 +82,8 @@ impl Reads {
             return Ok(0);
         };
         let served = waiting.extract_if(.., |read| read.index <= applied);
-        let served: Vec<Waiting> = served.collect();
-        for Waiting {
+        let served: Vec<WaitingRead> = served.collect();
+        for WaitingRead {
             tag, min_revision, ..
         } in &served
         {
@@ -103,7 +103,7 @@ impl Reads {
         self.waiting.remove(&peer);
     }
 
-    /// Number of reads without an answer, and of those that wait for a peer for which `is_relevant` is true.
+    /// Counts the unanswered reads, plus the answered reads that still wait at a peer selected by `is_relevant`.
     pub fn pending_count(&self, is_relevant: impl Fn(PeerId) -> bool) -> usize {
         let waiting = self.waiting.iter().filter(|(peer, _)| is_relevant(**peer));
         self.asked.len() + waiting.map(|(_, reads)| reads.len()).sum::<usize>()

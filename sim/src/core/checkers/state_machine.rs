@@ -332,15 +332,15 @@ mod tests {
     fn another_outcome_and_another_state_are_refused() {
         let (mut state, _, history) = applied(&[put(2, "x"), put(3, "y")]);
         // This store has a row that no other store has.
-        let mut odd = empty_machine();
+        let mut diverged = empty_machine();
         let Payload::Command(bytes) = put(9, "z").payload else {
             unreachable!("a command was put")
         };
-        odd.store
-            .apply(&Command::decode(&bytes).expect("just encoded"));
-        let verdict = apply_on_second_peer(&mut state, &mut odd, &put(2, "x"), &history);
+        diverged.store
+            .apply(&Command::decode(&bytes).expect("the test encoded these bytes"));
+        let verdict = apply_on_second_peer(&mut state, &mut diverged, &put(2, "x"), &history);
         assert!(violation_text(verdict).contains("entry 2 came to"));
-        assert!(violation_text(state.compare(PEER, &odd.store)).contains("is not the model"));
+        assert!(violation_text(state.compare(PEER, &diverged.store)).contains("is not the model"));
         assert!(state.compare(PEER, &Store::new()).is_err());
     }
 
@@ -354,22 +354,22 @@ mod tests {
             data: machine.store.snapshot().encode(),
         };
         let check_snapshot = |snapshot: &Snapshot| {
-            let restored = StateMachine::restore(PEER, snapshot).expect("just encoded");
+            let restored = StateMachine::restore(PEER, snapshot).expect("the test encoded these bytes");
             state.compare_restored(PEER, &restored.store, snapshot, &history)
         };
         assert_eq!(check_snapshot(&snapshot(3)), Ok(()));
         assert!(violation_text(check_snapshot(&snapshot(2))).contains("another state of 2"));
         assert!(violation_text(check_snapshot(&snapshot(4))).contains("not committed"));
-        let early = Snapshot {
+        let wrong_term = Snapshot {
             term: 1,
             ..snapshot(3)
         };
-        assert!(violation_text(check_snapshot(&early)).contains("3 of term 1"));
-        let elsewhere = Snapshot {
+        assert!(violation_text(check_snapshot(&wrong_term)).contains("3 of term 1"));
+        let wrong_configuration = Snapshot {
             configuration: super::super::fixtures::voters(&[7]),
             ..snapshot(3)
         };
-        assert!(violation_text(check_snapshot(&elsewhere)).contains("another configuration"));
+        assert!(violation_text(check_snapshot(&wrong_configuration)).contains("another configuration"));
         let truncated = Snapshot {
             data: Bytes::from_static(b"half"),
             ..snapshot(3)

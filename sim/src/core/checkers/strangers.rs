@@ -1,10 +1,11 @@
-//! A message of another cluster or epoch, or for another peer, changes nothing and is not answered.
+//! A peer must ignore foreign messages: it must not change its state or answer. A message is foreign if it comes from
+//! another cluster or epoch, or is addressed to another peer.
 
 use kagero::raft::Role;
 
 use super::{CauseKind, Step, Verdict, ensure};
 
-/// Checks the effect of such a message.
+/// Checks the effect of a foreign message.
 pub fn check(step: &Step<'_>) -> Verdict {
     if !matches!(step.cause.why, CauseKind::Foreign) {
         return Ok(());

@@ -1,5 +1,5 @@
-//! A peer votes only for a candidate whose log is at least as complete as its own (dissertation 3.6.1). Only this makes
-//! sure that a new leader has all committed entries.
+//! A peer votes only for a candidate whose log is at least as complete as the peer's own log (dissertation 3.6.1). This
+//! rule is what guarantees that a new leader has all committed entries.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::{Step, Verdict, ensure};
 /// Last term and last index of each candidate's log when it asked for votes.
 #[derive(Debug, Default)]
 pub struct UpToDate {
-    asked: BTreeMap<(PeerId, Term), (Term, Index)>,
+    candidate_log_ends: BTreeMap<(PeerId, Term), (Term, Index)>,
 }
 
 impl UpToDate {
@@ -22,14 +22,14 @@ impl UpToDate {
             match envelope.message {
                 Message::Vote { .. } => {
                     let key = (step.peer, envelope.term);
-                    self.asked.entry(key).or_insert(own_log_end);
+                    self.candidate_log_ends.entry(key).or_insert(own_log_end);
                 }
                 Message::VoteReply { granted: true } => {
-                    let asked = self.asked.get(&(envelope.to, envelope.term));
-                    ensure(asked.is_some_and(|asked| *asked >= own_log_end), || {
+                    let candidate_log_end = self.candidate_log_ends.get(&(envelope.to, envelope.term));
+                    ensure(candidate_log_end.is_some_and(|end| *end >= own_log_end), || {
                         let (voter, to) = (step.peer.0, envelope.to.0);
                         format!(
-                            "n{voter} has {own_log_end:?} and votes for n{to}, which has {asked:?}"
+                            "n{voter} has {own_log_end:?} and votes for n{to}, which has {candidate_log_end:?}"
                         )
                     })?;
                 }

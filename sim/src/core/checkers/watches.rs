@@ -10,12 +10,12 @@ use super::model::{Change, Row};
 use super::state_machine::{HISTORY_BOUNDS, event_equals_change};
 use crate::core::peer::Machine;
 
-/// Size of an event beside its key and previous value: the event itself and the headers of three allocations
-/// (`store/history.rs`). It is defined here a second time, to detect a store that counts more bytes and therefore drops
-/// events too early.
+/// Size of an event without its key and previous value: the `Event` struct and the headers of three allocations.
+/// `store/history.rs` has the same constant. This copy lets the checker detect a store that counts more bytes and
+/// therefore drops events too early.
 const EVENT_COST_BYTES: usize = size_of::<Event>() + 3 * 32;
 
-/// Checks a watch of one peer's history after a revision; true if the history reached back that far.
+/// Checks a watch that asks a peer for the changes after revision `after`. Returns true if the peer still had them all.
 pub fn check(
     peer: PeerId,
     machine: &Machine,
@@ -61,8 +61,8 @@ pub fn check(
     }
 }
 
-/// The revision after which a history that began at `history_start` must still have every change: it keeps as many of
-/// the newest whole transactions as its bounds allow.
+/// The revision after which a history must still have every change. The history began at `history_start`. It keeps the
+/// newest whole transactions, as many as its bounds allow.
 fn expected_floor(changes: &[&Change], history_start: Revision, bounds: HistoryBounds) -> Revision {
     let (mut events, mut bytes) = (0, 0);
     let transactions = changes.chunk_by(|one, next| one.0 == next.0).rev();
@@ -160,7 +160,7 @@ mod tests {
     fn a_restored_history_may_begin_at_its_snapshot() {
         let (before, changes) = machine_with_writes(3, HISTORY_BOUNDS);
         let snapshot = before.store.snapshot().encode();
-        let store = Store::restore(&snapshot).expect("just encoded");
+        let store = Store::restore(&snapshot).expect("the test encoded these bytes");
         let mut machine = Machine {
             store: store.with_history(HISTORY_BOUNDS),
             applied: 4,

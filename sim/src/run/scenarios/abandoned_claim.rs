@@ -1,6 +1,6 @@
-//! The only seed of a cluster restarts while it is cut off from the other nodes, which continue. It finds no cluster,
-//! loads the newest snapshot and claims the next epoch in the object store. Before it receives the answer, the old
-//! cluster's leader reaches it, or its process dies.
+//! The only seed node of a cluster restarts while it is cut off from the other nodes, which continue. The seed finds no
+//! cluster, so it loads the newest snapshot and claims the next epoch in the object store. Before the object store
+//! answers, either the old cluster's leader reaches the seed, or the seed's process dies.
 //!
 //! The seed must join the running cluster, which must ignore the claim and keep saving snapshots. Every run checks that
 //! no acknowledged write is lost. `src/actors/tests/claims.rs` tests what an operator can do with such a claim.
@@ -20,13 +20,13 @@ pub(super) const COVERS: &[&str] = &[
 ];
 
 const MACHINES: usize = 5;
-/// Snapshot interval: longer than it takes to wait, load a snapshot and claim an epoch, because a newer snapshot would
-/// restart that.
+/// Longer than the seed needs to wait, load a snapshot and claim an epoch. A newer snapshot would make the seed begin
+/// these steps again.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
 /// One-way latency of the object store, so that the answer to the claim comes late enough.
 const STORE_LATENCY: Duration = Duration::from_millis(300);
-/// Higher latency, for runs in which the leader must reach the seed first: it contacts a returned machine within two
-/// seconds.
+/// Higher latency, for runs in which the leader must reach the seed before the object store answers. The leader
+/// contacts a returned machine within two seconds.
 const HIGH_STORE_LATENCY: Duration = Duration::from_secs(2);
 /// How often to check for the claim.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

@@ -1,6 +1,6 @@
 //! The cloud reports which machines are gone. A lost voter is then replaced at once, without waiting for a timeout. If
 //! a majority is lost, the survivor recovers by itself, but only after the cloud has confirmed that every missing
-//! machine has stopped. It must not recover while one of them is only cut off.
+//! machine has stopped. The survivor must not recover while a missing machine is only cut off.
 //!
 //! The leader survives, for the same reason as in `majority_lost`.
 
@@ -14,7 +14,7 @@ pub(super) const MACHINES: usize = 5;
 const PODS: usize = 6;
 /// Without the cloud, a replacement would take this long.
 const REPLACEMENT_TIMEOUT_MS: u128 = 10_000;
-/// How long a living voter is cut off: several times what a permitted recovery takes.
+/// How long a living voter is cut off. A recovery, if it were allowed, would take only a fraction of this time.
 const CUT_OFF_MS: (u64, u64) = (15_000, 40_000);
 /// How long the survivor is alone after it leads again.
 const ALONE_MS: (u64, u64) = (0, 20_000);

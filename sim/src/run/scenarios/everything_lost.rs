@@ -1,9 +1,9 @@
-//! All processes die at the same moment, with their machines or without, and start again. They must form one cluster: a
-//! later epoch of the same one, restored from the newest undamaged snapshot.
+//! All processes die at the same moment and start again. In some runs their machines are lost too. The new processes
+//! must restore the same cluster, in a later epoch, from the newest undamaged snapshot.
 //!
-//! Writes after that snapshot may be lost, as the restore record says, but nothing else. No object that was deleted
-//! before the snapshot may return. The pods run again; containers that survived keep running. Every run checks the
-//! other properties too.
+//! The product describes the restore in a "restore record", which names the snapshot and its revision. Only writes
+//! after that revision may be lost. An object that was deleted before the snapshot must stay deleted. The pods must run
+//! again, and containers that survived must keep running. The checks that all scenarios share apply too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -93,7 +93,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let began = bring_back(&world, with_machines).await;
     let record = wait_for_restore(&world).await;
     let served_at = world.elapsed();
-    let revision = record["revision"].as_u64().ok_or("no revision")?;
+    let revision = record["revision"].as_u64().ok_or("the restore record has no revision")?;
     let excused = world.acknowledged().excuse(revision, EPOCH_1_START);
     let age = age_at(&record, &snapshots, lost_at)?;
     world.note(&format!(
@@ -117,11 +117,11 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     if !with_machines && world.running_containers() != containers {
         return Err("the surviving containers changed".into());
     }
-    count(&world, with_machines, damages_snapshot);
+    count_coverage(&world, with_machines, damages_snapshot);
     Ok(())
 }
 
-fn count(world: &World, with_machines: bool, damages_snapshot: bool) {
+fn count_coverage(world: &World, with_machines: bool, damages_snapshot: bool) {
     world.count(COVERS[0], 1);
     world.count(COVERS[1], u64::from(damages_snapshot));
     world.count(COVERS[2], u64::from(with_machines));
@@ -155,14 +155,14 @@ fn kill_all_processes(world: &World, with_machines: bool) {
     }
 }
 
-/// Brings all machines back in random order; returns when the last one was back.
+/// Brings all lost machines back in random order. Returns the time at which all machines were back.
 async fn bring_back(world: &World, with_machines: bool) -> Duration {
     if with_machines {
         world.sleep_random(1_000..=20_000).await;
         let mut machines: Vec<String> = world.machines().map(str::to_owned).collect();
         while !machines.is_empty() {
             let at = world.random_range(0..=machines.len() as u64 - 1);
-            let at = usize::try_from(at).expect("a handful of machines");
+            let at = usize::try_from(at).expect("a small index fits into usize");
             world.inflict(DriverAction::ReturnMachine(machines.swap_remove(at)));
             world.sleep_random(0..=2_000).await;
         }

@@ -1,7 +1,9 @@
-//! Ten machines, three voters: every 20 s the machine of a random voter or of the leader vanishes. By then the previous
-//! one has been replaced, so the quorum is never lost. The machines return later, as standbys or workers. In the second
-//! variant each loss is announced: the machine must neither lead nor vote any more when it goes, and there must be no
-//! outage.
+//! The cluster has ten machines and three voters. Every 20 s the machine of a random voter vanishes, which may be the
+//! leader. By then the previously lost voter has been replaced, so the quorum is never lost. The machines return later,
+//! as standbys or workers.
+//!
+//! In the second variant each loss is announced. The machine must stop leading and voting before it vanishes, and there
+//! must be no outage.
 
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ const VOTERS: usize = 3;
 const EVICTION_INTERVAL: Duration = Duration::from_secs(20);
 /// Number of losses: on average one for each of the ten machines.
 const EVICTIONS: usize = 10;
-/// How long a machine stays away; always longer than the interval, so that more than one is missing.
+/// How long a machine stays away. Longer than `EVICTION_INTERVAL`, so that several machines are missing at once.
 const AWAY_MS: (u64, u64) = (21_000, 45_000);
 /// After the loss of its leader, the cluster must have another within this time.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,10 +50,10 @@ async fn evict(world: World, is_announced: bool) -> turmoil::Result {
         let current_leader = until(&world, "a leader", async || leader(&world)).await;
         let voters = voters(&world, &current_leader)?;
         let chosen =
-            usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("one of three");
+            usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("a small index fits into usize");
         let lost = voters[chosen].clone();
         if !keeps_majority_without(&world, &lost) {
-            return Err(format!("eviction {turn}, of {lost}, would take the quorum").into());
+            return Err(format!("eviction {turn}, of {lost}, would destroy the quorum").into());
         }
         let elections = world.raft_events("pre_vote");
         if is_announced {
@@ -94,7 +96,7 @@ async fn return_machine_later(world: World, lost: String) {
     world.inflict(DriverAction::ReturnMachine(lost));
 }
 
-/// The machines of the voters; an error if one of them is dead, because 20 s are enough to replace it.
+/// The machines of the voters. Fails if a voter is dead, because 20 s are enough to replace a dead voter.
 fn voters(world: &World, leader: &str) -> Result<Vec<String>, String> {
     let (alive, voters) = living_voters(world, leader).ok_or("the leader holds no replica")?;
     if alive.len() == VOTERS && voters == VOTERS {

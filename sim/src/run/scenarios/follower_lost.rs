@@ -6,8 +6,8 @@ use super::until;
 use crate::world::{DriverAction, World};
 
 const PODS: usize = 6;
-/// How long the machine stays away. After a short time its pods may still be bound to it; after a long time they have
-/// been replaced.
+/// How long the machine stays away. After a short absence its pods may still be bound to the machine. After a long
+/// absence the pods have been replaced.
 const AWAY_MS: (u64, u64) = (100, 30_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {

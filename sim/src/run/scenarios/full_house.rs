@@ -2,7 +2,7 @@
 //!
 //! First, users evict many pods at once through all nodes, and a PodDisruptionBudget must hold. Then pods with a higher
 //! priority are created during a minute of all kinds of faults. The scheduler must preempt other pods for them, and
-//! must stop preempting once all of them run. There must never be more pods than a ResourceQuota allows.
+//! must stop once all the important pods run. There must never be more pods than a ResourceQuota allows.
 //!
 //! The users also evict pods during the faults. `checkers/budgets.rs` judges all evictions at the end.
 
@@ -21,7 +21,7 @@ use crate::world::faults::draw::{Shape, draw};
 use crate::world::{Plan, Storm, World};
 
 const MACHINES: (u64, u64) = (3, 6);
-/// A machine has 8 CPUs, so it takes two of these pods.
+/// A machine has 8 CPUs, so two pods with this request fit on one machine.
 const CPU_REQUEST: &str = "3";
 const PODS_PER_MACHINE: usize = 2;
 /// How many extra pods the quota allows, because replacements start while the old pods are still terminating.
@@ -35,7 +35,7 @@ const STORM_EVICTION_INTERVAL_MS: (u64, u64) = (0, 1_000);
 const STRICT_BUDGET_FOR: Duration = Duration::from_secs(5);
 /// How many evictions the relaxed budget allows while all machines work.
 const STORM_DISRUPTIONS: usize = 2;
-/// Longer than a node works on a write (10 s), even if its client has gone.
+/// Longer than the 10 s for which a node keeps working on a write, even after the client has disconnected.
 const LATE_EVICTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longer than any back-off of the scheduler.
 const STABLE_FOR: Duration = Duration::from_secs(30);
@@ -72,9 +72,9 @@ pub(super) fn plan(seed: u64) -> Plan {
         limit: RUN_TIMEOUT,
         schedule: draw(
             seed,
-            &Shape::storm(u8::try_from(machines).expect("at most six")),
+            &Shape::storm(u8::try_from(machines).expect("there are at most six machines")),
         ),
-        ..Plan::of(seed, usize::try_from(machines).expect("at most six"))
+        ..Plan::of(seed, usize::try_from(machines).expect("there are at most six machines"))
     }
 }
 
@@ -91,7 +91,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     api.post(DEPLOYMENTS, &deployment("many", low_count, ""))
         .await?;
     until(&world, "full machines", async || {
-        let ready = count(&api, "many", is_ready).await?;
+        let ready = count_pods(&api, "many", is_ready).await?;
         (ready == low_count).then_some(())
     })
     .await;
@@ -147,8 +147,8 @@ async fn check_preemption_ends(world: &World, low_count: usize, high_count: usiz
         "all important pods running, and others in all places left",
         async || {
             let api = world.client(&leader(world)?);
-            let important = count(&api, "few", is_running).await? == high_count;
-            let full = count(&api, "many", is_running).await? == low_count - high_count;
+            let important = count_pods(&api, "few", is_running).await? == high_count;
+            let full = count_pods(&api, "many", is_running).await? == low_count - high_count;
             (important && full).then_some(uids(&api).await?)
         },
     )
@@ -201,10 +201,10 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
         let Some(last_index) = ready.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a handful");
+        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a small index fits into usize");
         let name = ready[chosen]["metadata"]["name"]
             .as_str()
-            .expect("a name")
+            .expect("every pod has a name")
             .to_owned();
         let eviction =
             json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
@@ -251,7 +251,7 @@ async fn watch_quota(world: World, quota: usize) {
     }
 }
 
-async fn count(api: &Client, app: &str, is_wanted: fn(&Value) -> bool) -> Option<usize> {
+async fn count_pods(api: &Client, app: &str, is_wanted: fn(&Value) -> bool) -> Option<usize> {
     let pods = pods(api).await.ok()?;
     let of_app = pods
         .iter()

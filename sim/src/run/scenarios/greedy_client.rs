@@ -1,6 +1,5 @@
-//! One client sends the largest and most deeply nested requests that are allowed, and others beyond the limits, one
-//! after the other without a pause. Other clients must not notice: their requests succeed, and the leader does not
-//! change.
+//! A greedy client sends requests without a pause. Some are as large and as deeply nested as the limits allow, and some
+//! exceed the limits. Other clients must not be affected: their requests succeed, and the leader does not change.
 //!
 //! In the simulation computing takes no time, so this tests queues, refusals and bounds, not CPU time.
 
@@ -28,7 +27,7 @@ const SERVED_PER_MILLE: u64 = 999;
 const UNREAD_WATCHES: usize = 20;
 /// Size of a large object, just below the limit (1 MiB of data).
 const LARGE_BYTES: usize = 1_000_000;
-/// Levels of nesting: one that parsers accept, and one far beyond.
+/// Two depths of nesting. Parsers accept the first depth; the second is far beyond their limit.
 const NESTING_LEVELS: [usize; 2] = [60, 60_000];
 
 /// Coverage counters that must not be zero after a batch of runs.
@@ -123,8 +122,8 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
                 ("greedy: deep patch", answer)
             }
             2 => {
-                let member = |n: u32| (format!("k{n}"), n.to_string().into());
-                let data: serde_json::Map<_, _> = (0..20_000).map(member).collect();
+                let map_entry = |n: u32| (format!("k{n}"), n.to_string().into());
+                let data: serde_json::Map<_, _> = (0..20_000).map(map_entry).collect();
                 let change = json!({ "data": data });
                 let answer = client.patch(&path, Patch::Strategic, &change).await;
                 ("greedy: long patch", answer)
@@ -184,8 +183,8 @@ async fn churn_expensive_objects(
     const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let (counter, objects) = match variant {
         6 => {
-            let member = |n: u32| (format!("k{n}"), "v".into());
-            let labels: serde_json::Map<_, _> = (0..100).map(member).collect();
+            let map_entry = |n: u32| (format!("k{n}"), "v".into());
+            let labels: serde_json::Map<_, _> = (0..100).map(map_entry).collect();
             let service = json!({
                 "metadata": { "name": name }, "spec": { "clusterIP": "None", "selector": labels },
             });
@@ -234,11 +233,11 @@ async fn churn_expensive_objects(
             ("greedy: slow policy", objects)
         }
     };
-    (counter, add_and_remove(client, &objects).await)
+    (counter, create_and_delete(client, &objects).await)
 }
 
 /// Creates objects, requests the API discovery document, and deletes the objects.
-async fn add_and_remove(
+async fn create_and_delete(
     client: &Client,
     objects: &[(String, Value)],
 ) -> Result<Value, ClientError> {

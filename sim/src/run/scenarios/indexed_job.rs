@@ -23,7 +23,7 @@ const RETRY_EVICTED: &str = "job: pod evicted in its last attempt";
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const COVERS: &[&str] = &["fault: lose", "raft: election_won", PODS_LOST];
 
-/// Like [`COVERS`], for a batch of storms.
+/// Like [`COVERS`], for a batch of [`play_storm`] runs.
 pub(super) const STORM_COVERS: &[&str] = &[
     "fault: lose",
     "fault: restart",
@@ -51,7 +51,7 @@ const LOSS_DELAY_MS: (u64, u64) = (500, 8_000);
 const DOWNTIME_MS: (u64, u64) = (2_000, 30_000);
 /// How often the simulated programs check whether they are done.
 const EXIT_INTERVAL_MS: (u64, u64) = (200, 1_500);
-/// The same during a storm. A program then runs for 24 s on average, so that the Job lasts as long as the faults.
+/// `EXIT_INTERVAL_MS` during faults. A program then runs for 24 s on average, so the Job lasts as long as the faults.
 const STORM_EXIT_INTERVAL_MS: (u64, u64) = (2_000, 10_000);
 /// The pause between two evictions.
 const EVICTION_INTERVAL_MS: (u64, u64) = (1_000, 6_000);
@@ -69,7 +69,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
         let chosen = world.random_range(0..=machines.len() as u64 - 1);
-        let lost = machines[usize::try_from(chosen).expect("a handful")].clone();
+        let lost = machines[usize::try_from(chosen).expect("a small index fits into usize")].clone();
         let running = world.machine(&lost).running_pods().len() as u64;
         world.count(PODS_LOST, running);
         world.inflict(DriverAction::LoseMachine(lost.clone()));
@@ -115,9 +115,9 @@ async fn wait_for_end(world: &World) -> Value {
     .await
 }
 
-/// Checks the final status. A disruption that used up a retry adds to `failed`, or, in a failing index, takes the place
-/// of a run of the program. A program may run more often than the Job counts, because a result can vanish with its
-/// machine, and the failure of an evicted pod is ignored.
+/// Checks the final status. A disruption must not use up a retry. If a disruption did, `failed` would be too high, or
+/// the program of a failing index would have run too few times. A program may run more often than the Job counts: a
+/// result can vanish with its machine, and the failure of an evicted pod is ignored.
 fn check_results(status: &Value, exits: &Exits) -> Result<(), String> {
     let failing = INDEXES / FAILING_EVERY;
     let results = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
@@ -181,9 +181,9 @@ async fn keep_evicting(world: World) {
         let Some(last_index) = running.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a handful");
+        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a small index fits into usize");
         let metadata = &running[chosen]["metadata"];
-        let name = metadata["name"].as_str().expect("a name");
+        let name = metadata["name"].as_str().expect("every pod has a name");
         // Without the precondition a delayed request could evict a pod that has failed meanwhile. Whether that failure
         // counts would depend on the timing.
         let eviction = json!({
@@ -214,7 +214,7 @@ async fn run_programs(world: World, exits: Exits) {
             let now = machine.clock().wall();
             let running = machine.running_containers();
             let chosen = world.random_range(0..=3);
-            let Some(id) = running.get(usize::try_from(chosen).expect("small")) else {
+            let Some(id) = running.get(usize::try_from(chosen).expect("a small index fits into usize")) else {
                 continue;
             };
             machine.with(|contents| {
