@@ -176,7 +176,7 @@ fn pod_with_volumes(at: u64) -> Operation {
 
 /// Shows why the leader also checks its process's memory: the ratio of decoded to stored size depends on the object.
 #[test]
-fn some_objects_take_much_more_decoded_than_stored() {
+fn some_objects_need_much_more_memory_when_decoded() {
     let mut store = Store::new();
     store.apply(&command(1, pod_with_volumes(1)));
     let (view, before) = (store.view(), resident_bytes());
@@ -195,7 +195,7 @@ fn some_objects_take_much_more_decoded_than_stored() {
     drop(cache);
 }
 
-/// Prints and checks the memory of a leader that stores such objects, decodes them, and encodes a snapshot.
+/// Prints and checks the memory of a leader that stores `count` objects, decodes them, and encodes a snapshot.
 fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
     let mut store = Store::new();
     store.apply(&command(1, object(u64::from(u32::MAX))));

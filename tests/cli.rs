@@ -189,13 +189,13 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
         let arguments = [&["status"], flags].concat();
         result_of(kagero(&arguments, environment)).2
     };
-    let from_file = ("KAGERO_KUBECONFIG", file);
-    let from_env = ("KAGERO_SERVER", server);
+    let kubeconfig_env = ("KAGERO_KUBECONFIG", file);
+    let server_env = ("KAGERO_SERVER", server);
     let table: [(&[&str], Environment<'_>, &str); 5] = [
-        (&["--server", server], &[from_file], "asking 127.0.0.1:1:"),
-        (&["--kubeconfig", file], &[from_env], "asking 127.0.0.1:2:"),
-        (&[], &[from_env, from_file], "asking 127.0.0.1:1:"),
-        (&[], &[from_file], "asking 127.0.0.1:2:"),
+        (&["--server", server], &[kubeconfig_env], "asking 127.0.0.1:1:"),
+        (&["--kubeconfig", file], &[server_env], "asking 127.0.0.1:2:"),
+        (&[], &[server_env, kubeconfig_env], "asking 127.0.0.1:1:"),
+        (&[], &[kubeconfig_env], "asking 127.0.0.1:2:"),
         (
             &["--kubeconfig", file, "--server", server],
             &[],

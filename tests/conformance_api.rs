@@ -72,7 +72,7 @@ async fn assert_lifecycle(uri: &str, object: Value) {
     for uri in [&selector_uri, &all_namespaces_uri] {
         assert_eq!(names(&get(&api, uri).await.json()), ["a", "b"]);
     }
-    // No controller runs here that would release a claim or a volume.
+    // Remove the finalizers by hand, because no controller runs here to remove them from claims and volumes.
     let release = json!({"metadata": {"finalizers": null}});
     for name in ["a", "b"] {
         patch(&api, &format!("{uri}/{name}"), MERGE, &release).await;

@@ -1,8 +1,8 @@
 //! [`World`]: the state that scenarios, clients and checkers share in one run: the machines, the nodes' published
 //! state, the histories and the counters.
 //!
-//! It cannot stop or start a host, because only turmoil's owner can: scenarios ask for a fault with [`World::inflict`],
-//! and `run/driver.rs` does it.
+//! `World` cannot stop or start a host; only the code that owns the turmoil simulation can. So scenarios ask for a
+//! fault with [`World::inflict`], and the driver (`run/driver.rs`) injects the fault.
 
 pub mod edges;
 pub mod faults;
@@ -236,7 +236,7 @@ impl World {
         self.raft_total().of(event)
     }
 
-    /// Starts the count of Raft events here, because forming a cluster alone would take most branches.
+    /// Restarts the count of Raft events. Otherwise the formation of the cluster would already cover most branches.
     pub(crate) fn count_from_now(&self) {
         let total = self.raft_total();
         self.inner.raft.borrow_mut().begin(total);
@@ -348,7 +348,7 @@ impl World {
         self.inner.applied_history.borrow_mut()
     }
 
-    /// Tells the meter that a process started, or that the previous one died.
+    /// Tells the meter that the node's previous process (if any) died, and that a new process (if any) started.
     fn measure_process(&self, node: &str, started_id: Option<PeerId>) {
         let now = self.elapsed();
         let ended_id = self.incarnations().get(node).copied();
@@ -491,7 +491,7 @@ impl World {
         }
     }
 
-    /// Records what the scenario waits for, for the error of a run that reaches its time limit.
+    /// Records what the scenario waits for. The text appears in the error if the run reaches its time limit.
     pub(crate) fn wait_for(&self, text: &str) {
         text.clone_into(&mut self.inner.waiting_for.borrow_mut());
     }

@@ -1,7 +1,7 @@
 //! Runs some seeds of the core tier, and checks that a seed gives the same timeline twice.
 //!
-//! The number is small because this build is slow; `sim core --runs 100000` runs many. `sim mutants` shows that the
-//! checkers can fail.
+//! The number of seeds is small because the test build is slow; `sim core --runs 100000` runs many. `sim mutants` shows
+//! that the checkers can fail.
 
 use std::cell::RefCell;
 use std::rc::Rc;

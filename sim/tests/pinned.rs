@@ -1,4 +1,4 @@
-//! Seeds that once failed, each with the bug that it found. They stay, so that no such bug returns unnoticed.
+//! Seeds that once failed, each with the bug that it found. These tests make sure that the bugs do not return.
 
 use sim::run::play::{command, play_with};
 use sim::run::scenarios::find;
@@ -14,7 +14,7 @@ fn assert_passes(name: &str, seed: u64) {
 
 /// Plays a seed without the given kinds of faults, because they did not exist when it failed.
 fn assert_passes_without(added_later: &[Fault], name: &str, seed: u64) {
-    let scenario = find(name).expect("a scenario of that name");
+    let scenario = find(name).expect("the scenario should exist");
     let drawn = scenario.plan(seed).schedule;
     let faults = drawn.faults().iter().copied();
     let old_schedule = Schedule::new(
@@ -86,7 +86,7 @@ fn a_termination_notice_outlives_a_process_restart() {
     assert_passes("noticed_storm", 60_053);
 }
 
-/// A dead voter and a leaving one were replaced by two standbys that had just died together.
+/// A dead voter and a leaving voter were replaced by two standbys, although both standbys had just died.
 #[test]
 fn living_voters_are_a_quorum_of_the_next_configuration() {
     assert_passes("noticed_storm", 80_072);
@@ -130,7 +130,7 @@ fn a_voter_replaced_for_silence_does_not_become_a_standby() {
     assert_passes_without(&[], "minority_lost", 1_100_060);
 }
 
-/// The simulation learned later than a client where a snapshot's history begins, and the process ended in between.
+/// A client learned where a snapshot's history begins, but the process ended before the simulation had recorded it.
 #[test]
 fn the_begin_of_a_history_is_recorded_before_its_replica_ends() {
     assert_passes_without(&[], "spot_storm", 1_100_313);
@@ -142,7 +142,7 @@ fn a_paused_leader_of_an_earlier_term_does_not_count() {
     assert_passes_without(&[], "noticed_storm", 1_200_222);
 }
 
-/// A machine was lost before its announced end and returned: a pod that had just replaced one of its pods was surplus.
+/// A machine was lost before its announced termination, and returned. A replacement for one of its pods became surplus.
 #[test]
 fn a_replacement_is_surplus_when_its_machine_returns() {
     assert_passes_without(&[], "noticed_storm", 1_300_201);

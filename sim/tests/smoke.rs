@@ -8,7 +8,7 @@ const SEED: u64 = 1;
 
 /// Plays a seed, which must pass; returns its trace.
 fn play_and_pass(name: &str, seed: u64) -> Vec<String> {
-    let scenario = find(name).expect("a scenario of that name");
+    let scenario = find(name).expect("the scenario should exist");
     let played = play(scenario, seed);
     if let Some(failure) = played.failure {
         let tail = played.lines[played.lines.len().saturating_sub(60)..].join("\n");
@@ -98,7 +98,7 @@ fn a_completely_lost_cluster_restores_its_snapshot() {
 }
 
 #[test]
-fn a_zone_and_two_voters_vanish() {
+fn the_cluster_survives_losing_a_zone_and_then_two_voters() {
     play_and_pass("minority_lost", SEED);
 }
 
@@ -122,7 +122,7 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
 }
 
 #[test]
-fn a_storm_with_notices_is_survived() {
+fn the_cluster_survives_a_storm_with_termination_notices() {
     let lines = play_and_pass("noticed_storm", SEED);
     assert_traced(&lines, "is taken away as");
 }
@@ -142,14 +142,14 @@ fn unique_pods_run_once_over_a_change_of_epochs() {
 }
 
 #[test]
-fn a_minute_of_faults_is_survived() {
+fn the_cluster_survives_a_minute_of_faults() {
     let lines = play_and_pass("spot_storm", SEED);
     assert_traced(&lines, "seen: the storm's end");
     assert_traced(&lines, "settled");
 }
 
 #[test]
-fn the_same_seed_gives_the_same_trace_and_another_seed_another() {
+fn equal_seeds_give_equal_traces_and_different_seeds_do_not() {
     let (first, second) = (
         play_and_pass("leader_lost", SEED),
         play_and_pass("leader_lost", SEED),

@@ -20,7 +20,7 @@ use super::load::{LocalFuture, Store};
 /// API path of the load's ConfigMaps.
 const PATH: &str = "/api/v1/namespaces/default/configmaps";
 
-/// Connections to one node. A request takes an idle one or opens another.
+/// Connections to one node. A request uses an idle connection or opens a new connection.
 pub struct Api {
     address: String,
     network: Rc<dyn Network>,

@@ -87,7 +87,7 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 }
 
 impl Cluster {
-    /// Starts three members of only the replicated store; they run this benchmark's own program.
+    /// Starts three members that run only the replicated store. Each member is a process of this benchmark's executable.
     pub async fn start_members() -> Result<Self> {
         let (contacts, client_addresses, files) = (
             free_addresses(MEMBERS).await?,
@@ -114,12 +114,12 @@ impl Cluster {
         })
     }
 
-    /// Starts three nodes of the shipped program, with agents and everything else. The variable `KAGERO` names another program.
+    /// Starts three complete Kagero nodes. The environment variable `KAGERO` can name a different executable.
     pub async fn start_nodes() -> Result<Self> {
         Self::start_nodes_with(None).await
     }
 
-    /// Starts three such nodes with a cluster secret, so that all connections have TLS. Clients are administrators.
+    /// Starts three complete nodes with a cluster secret, so that all connections have TLS. Clients are administrators.
     pub async fn start_secure_nodes() -> Result<Self> {
         let secret = tempfile::NamedTempFile::new()?;
         fs::write(&secret, checked_stdout(kagero().arg("secret"))?)?;
@@ -239,7 +239,7 @@ impl Cluster {
             // The fields after the command's name, which may contain anything: state is field 3, utime 14, stime 15.
             let rest = stat
                 .rsplit_once(')')
-                .context("/proc/PID/stat has a name")?
+                .context("/proc/PID/stat has no command name")?
                 .1;
             let fields: Vec<&str> = rest.split_whitespace().collect();
             ticks += fields[11].parse::<u64>()? + fields[12].parse::<u64>()?;

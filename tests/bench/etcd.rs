@@ -72,15 +72,16 @@ impl Etcd {
         let trailers = received
             .trailers()
             .await?
-            .context("a gRPC answer has trailers")?;
+            .context("the gRPC response has no trailers")?;
         let status = trailers.get("grpc-status").map(http::HeaderValue::as_bytes);
         ensure!(status == Some(b"0"), "etcd refused: {trailers:?}");
-        ensure!(answer.len() >= PREFIX_BYTES, "an empty gRPC answer");
+        ensure!(answer.len() >= PREFIX_BYTES, "the gRPC response is empty");
         answer.advance(PREFIX_BYTES);
         Ok(answer.freeze())
     }
 
-    /// Whether this member leads: its own id is the leader's (`StatusResponse`: header 1 with member id 2, leader 4).
+    /// Whether this member leads, which is the case if its own id is the leader's id. In `StatusResponse`, field 4 is the
+    /// leader's id and field 1 is the header. Field 2 of the header is the member's id.
     pub async fn is_leader(&self) -> Result<bool> {
         let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
         let (mut own_id, mut leader) = (0, 0);
@@ -102,7 +103,7 @@ impl Etcd {
 }
 
 impl Store for Etcd {
-    /// `PutRequest`: key 1, value 2.
+    /// In `PutRequest`, field 1 is the key and field 2 is the value.
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let mut message = BytesMut::with_capacity(key.len() + value.len() + 16);
@@ -112,7 +113,8 @@ impl Store for Etcd {
         })
     }
 
-    /// `RangeRequest`: key 1; linearizable unless `serializable` is set. `RangeResponse`: kvs 2, in it value 5.
+    /// In `RangeRequest`, field 1 is the key; reads are linearizable by default. In `RangeResponse`, field 2 is a
+    /// key-value pair, whose field 5 is the value.
     fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
             let mut message = BytesMut::new();
@@ -131,7 +133,8 @@ impl Store for Etcd {
         })
     }
 
-    /// One stream with this many `WatchCreateRequest`s (1: key 1, range_end 2). `WatchResponse`: events 11.
+    /// Opens all watches on one stream. Field 1 of each message is a `WatchCreateRequest`, in which field 1 is `key` and
+    /// field 2 is `range_end`. In `WatchResponse`, field 11 holds the events.
     fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let (response, mut body) = self.open("/etcdserverpb.Watch/Watch").await?;
@@ -217,10 +220,10 @@ fn parse_fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
             0 => Field::Number(read_varint(&mut rest)?),
             2 => {
                 let length = read_varint(&mut rest)? as usize;
-                ensure!(length <= rest.len(), "a cut-off field");
+                ensure!(length <= rest.len(), "a field is truncated");
                 Field::Bytes(rest.split_to(length))
             }
-            kind => anyhow::bail!("wire type {kind}"),
+            kind => anyhow::bail!("unsupported wire type {kind}"),
         };
         found.push((tag >> 3, value));
     }
@@ -230,7 +233,7 @@ fn parse_fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
 fn read_varint(rest: &mut Bytes) -> Result<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        ensure!(rest.has_remaining(), "a cut-off number");
+        ensure!(rest.has_remaining(), "a number is truncated");
         let byte = rest.get_u8();
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {

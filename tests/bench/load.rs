@@ -60,14 +60,14 @@ pub struct Dataset {
 }
 
 impl Dataset {
-    /// The key for a turn. The order looks random, covers all keys evenly, and is the same for every store.
+    /// The key for request number `turn`. The order looks random, covers all keys evenly, and is the same for every store.
     pub fn key(&self, turn: u64) -> String {
         let hash = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         format!("bench/key/{:010}", hash % self.keys)
     }
 
-    /// The value for a turn: a part of one random stream, so that it costs no time to create, and no store can compress
-    /// it.
+    /// The value for request number `turn`. It is a slice of one random buffer, so it costs no time to create, and no
+    /// store can compress it.
     pub fn value(&self, turn: u64) -> Bytes {
         static STREAM: OnceLock<Bytes> = OnceLock::new();
         let stream = STREAM.get_or_init(|| {
@@ -88,8 +88,8 @@ impl Dataset {
 /// Keeps `outstanding` requests in flight over the connections for the given time.
 pub async fn drive(
     connections: &[Rc<dyn Store>],
-    work: RequestType,
-    shape: Dataset,
+    request_type: RequestType,
+    dataset: Dataset,
     outstanding: usize,
     duration: Duration,
 ) -> Result<Outcome> {
@@ -104,13 +104,13 @@ pub async fn drive(
         runners.push(tokio::task::spawn_local(async move {
             while Instant::now() < deadline {
                 let turn = turns.replace(turns.get() + 1);
-                let (key, value) = (shape.key(turn), shape.value(turn));
+                let (key, value) = (dataset.key(turn), dataset.value(turn));
                 let sent_at = Instant::now();
-                match work {
+                match request_type {
                     RequestType::Put => store.put(key, value).await?,
                     RequestType::Get => {
                         let bytes = store.get(key).await?;
-                        anyhow::ensure!(bytes == shape.value_bytes, "a value of {bytes} bytes");
+                        anyhow::ensure!(bytes == dataset.value_bytes, "a value of {bytes} bytes");
                     }
                 }
                 micros
@@ -132,11 +132,11 @@ pub async fn drive(
 }
 
 /// Writes every key once, so that reads find a value.
-pub async fn fill(store: &dyn Store, shape: Dataset) -> Result<()> {
-    for key in 0..shape.keys {
+pub async fn fill(store: &dyn Store, dataset: Dataset) -> Result<()> {
+    for key in 0..dataset.keys {
         // `Dataset::key` would need many turns to reach every key.
         let name = format!("bench/key/{key:010}");
-        store.put(name, shape.value(key)).await?;
+        store.put(name, dataset.value(key)).await?;
     }
     Ok(())
 }

@@ -88,7 +88,7 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
     let configuration = configuration(contacts);
     let address = contacts
         .get(member_id as usize - 1)
-        .context("--member is one of --contacts")?;
+        .context("--member has no address in --contacts")?;
     let mut peer_listener = network.listen(address).await?;
     let mut client_listener = network.listen(client_address).await?;
     let clock: Rc<dyn Clock> = Rc::new(SystemClock::new());

@@ -1,4 +1,4 @@
-//! Measures the scheduler's pure core: how many pods a second get a node, without writes to the store.
+//! Measures how many pods per second the scheduler's core assigns to nodes, without writes to the store.
 //!
 //! `cargo bench -p kagero-core`. The figures include what the leader does to remember each placement.
 
@@ -25,7 +25,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const NODES: [usize; 2] = [500, 5_000];
 /// Pods that the cluster has in the end, for each node.
 const PODS_PER_NODE: usize = 30;
-/// How many of them are measured at most. The others are placed before, as simple pods.
+/// Maximum number of pods whose placement is measured. The other pods are placed beforehand, without constraints.
 const MEASURED_MAX: usize = 15_000;
 
 /// What the pods ask for.
@@ -33,9 +33,9 @@ const MEASURED_MAX: usize = 15_000;
 enum Constraints {
     /// Only CPU and memory.
     Simple,
-    /// Even zones, and no node twice if possible.
+    /// Pods must be spread evenly over zones, and prefer separate nodes.
     Spread,
-    /// Even zones, and no node twice in any case.
+    /// Pods must be spread evenly over zones, and must run on separate nodes.
     Apart,
 }
 
@@ -66,7 +66,7 @@ fn measure_rate(size: usize, constraints: Constraints, replicas: usize) -> Resul
     let cache = cache_with_nodes(size)?;
     let mut cluster = Cluster::of(&cache);
     let pods = size * PODS_PER_NODE;
-    // A tenth, so that all clusters are nearly full.
+    // Measure only the last tenth of the pods, so that every cluster is nearly full during the measurement.
     let measured = (pods / 10).min(MEASURED_MAX);
     let preplaced = pods - measured;
     schedule_pods(

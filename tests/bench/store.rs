@@ -32,7 +32,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Pause between rounds, so that work left over from one store does not affect the next.
 const SETTLE_DELAY: Duration = Duration::from_millis(500);
 
-/// How long each of two clusters is written to, when the cost of TLS is measured.
+/// When the cost of TLS is measured, two clusters receive writes in turns. This is the length of one turn.
 const TLS_TURN: Duration = Duration::from_millis(200);
 
 /// Compare the replicated store with etcd.
@@ -113,12 +113,12 @@ impl Measurements {
         &mut self,
         subject: &Subject,
         work: RequestType,
-        shape: Dataset,
+        dataset: Dataset,
         outstanding: usize,
         duration: Duration,
     ) -> Result<()> {
         let before = subject.cluster.cpu_seconds()?;
-        let outcome = drive(&subject.connections, work, shape, outstanding, duration).await?;
+        let outcome = drive(&subject.connections, work, dataset, outstanding, duration).await?;
         self.cpu_seconds += subject.cluster.cpu_seconds()? - before;
         self.rates.push(outcome.rate());
         self.all.merge(outcome);
@@ -147,7 +147,7 @@ fn main() -> Result<()> {
 }
 
 async fn measure(args: &Args) -> Result<()> {
-    let shape = Dataset {
+    let dataset = Dataset {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
@@ -159,7 +159,7 @@ async fn measure(args: &Args) -> Result<()> {
         subjects.push(start_etcd(args).await?);
     }
     for subject in &subjects {
-        fill(subject.connections[0].as_ref(), shape).await?;
+        fill(subject.connections[0].as_ref(), dataset).await?;
     }
     println!(
         "three processes each, loopback, {} keys of {} bytes, {} rounds of {} s, stores in turns",
@@ -172,10 +172,10 @@ async fn measure(args: &Args) -> Result<()> {
         (RequestType::Get, args.outstanding),
     ] {
         println!("\n{work:?}, {outstanding} outstanding");
-        let measurements = measure_in_turns(args, &subjects, work, shape, outstanding).await?;
+        let measurements = measure_in_turns(args, &subjects, work, dataset, outstanding).await?;
         print_measurements(&subjects, &measurements);
     }
-    measure_with_watches(args, &subjects, shape).await?;
+    measure_with_watches(args, &subjects, dataset).await?;
     for subject in &subjects {
         let bytes = subject.cluster.resident_bytes()?;
         println!(
@@ -189,7 +189,7 @@ async fn measure(args: &Args) -> Result<()> {
 
 /// Both clusters run all the time and take short turns, so that a slow moment of the machine counts for both.
 async fn measure_tls(args: &Args) -> Result<()> {
-    let shape = Dataset {
+    let dataset = Dataset {
         keys: args.keys,
         value_bytes: args.value_bytes,
     };
@@ -201,13 +201,13 @@ async fn measure_tls(args: &Args) -> Result<()> {
     for subject in &subjects {
         watched::wait_until_ready(&subject.cluster.api(&subject.cluster.client_addresses[0]))
             .await?;
-        fill(subject.connections[0].as_ref(), shape).await?;
+        fill(subject.connections[0].as_ref(), dataset).await?;
     }
     let turns = args.rounds as u128 * u128::from(args.seconds) * 1_000 / TLS_TURN.as_millis();
     for _ in 0..turns {
         for (subject, measurements) in subjects.iter().zip(&mut measurements) {
             measurements
-                .add_round(subject, RequestType::Put, shape, 1, TLS_TURN)
+                .add_round(subject, RequestType::Put, dataset, 1, TLS_TURN)
                 .await?;
         }
     }
@@ -269,7 +269,7 @@ async fn measure_in_turns(
     args: &Args,
     subjects: &[Subject],
     work: RequestType,
-    shape: Dataset,
+    dataset: Dataset,
     outstanding: usize,
 ) -> Result<Vec<Measurements>> {
     let mut measurements: Vec<Measurements> =
@@ -278,7 +278,7 @@ async fn measure_in_turns(
         for (subject, measurements) in subjects.iter().zip(&mut measurements) {
             let duration = Duration::from_secs(args.seconds);
             measurements
-                .add_round(subject, work, shape, outstanding, duration)
+                .add_round(subject, work, dataset, outstanding, duration)
                 .await?;
             tokio::time::sleep(SETTLE_DELAY).await;
         }
@@ -304,7 +304,7 @@ fn print_measurements(subjects: &[Subject], measurements: &[Measurements]) {
 }
 
 /// Measures writes while there are many watches: throughput, latency, and the changes that watchers received.
-async fn measure_with_watches(args: &Args, subjects: &[Subject], shape: Dataset) -> Result<()> {
+async fn measure_with_watches(args: &Args, subjects: &[Subject], dataset: Dataset) -> Result<()> {
     println!(
         "\nPut, 16 outstanding, {} watches of every key",
         args.watches
@@ -318,7 +318,7 @@ async fn measure_with_watches(args: &Args, subjects: &[Subject], shape: Dataset)
                 .await?;
         }
         let duration = Duration::from_secs(args.seconds);
-        let outcome = drive(&subject.connections, RequestType::Put, shape, 16, duration).await?;
+        let outcome = drive(&subject.connections, RequestType::Put, dataset, 16, duration).await?;
         // Wait until no more changes arrive; late ones count too.
         let mut last = 0;
         while last != seen.replace(seen.get()) {

@@ -1,7 +1,7 @@
-//! Measures how long a volume takes that follows its pods: from a folder into a folder as object store, and back into
-//! another folder.
+//! Measures how long it takes to move a volume to another node: the upload to the object store, and the download into
+//! another folder. A local folder serves as the object store.
 //!
-//! `cargo bench --bench volume -- --dir DIR` makes 1 GB of files in DIR, and removes them. A real store adds its network.
+//! `cargo bench --bench volume -- --dir DIR` writes 1 GB of files in DIR, and removes them. Network time is not included.
 //! The figures are in `deploy/README.md`.
 
 #![allow(
@@ -23,7 +23,7 @@ use kagero::env::volumes::VolumeStore;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
-/// Size of a file, and of what is made at once.
+/// Size of a file. Each file is generated in pieces of `PIECE_BYTES`.
 const FILE_BYTES: usize = 16 << 20;
 const PIECE_BYTES: usize = 16 << 10;
 
@@ -41,7 +41,7 @@ struct Args {
     bench: bool,
 }
 
-/// A third of the files cannot be compressed, such as pictures; a third is text; a third is half empty pages of a database.
+/// Writes three kinds of files in equal numbers: incompressible data (like pictures), text, and half-empty database pages.
 fn write_files(folder: &Path, bytes: usize) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(1);
     let words: Vec<String> = (0..2_000)

@@ -1,8 +1,8 @@
-//! Measures the API while it is in use: reads and watches during a steady stream of changes, then lists of many pods and the
-//! memory that these take.
+//! Measures the API under load. First it measures reads and watches during a steady stream of changes. Then it measures
+//! lists of many pods, and the memory that the pods use.
 //!
-//! The load is open: changes begin at their times, whether or not earlier ones have ended. A watch's delay counts from the
-//! moment when the change was sent until the watcher has read it.
+//! The load is an open loop: each change begins at its scheduled time, even if earlier changes have not ended. A watch's
+//! delay is the time from sending a change until the watcher has read the change.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -41,7 +41,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// Watches of all objects that change, in all.
+    /// Total number of watches. Each watch receives every change.
     pub watchers: usize,
     /// Changes a second.
     pub changes: u32,
@@ -301,7 +301,7 @@ async fn create(
     .await
 }
 
-/// Gives the pods the status that running ones have.
+/// Gives each pod the status of a running pod.
 async fn write_statuses(api: &Rc<Api>, count: usize) -> Result<()> {
     in_parallel(count, |at| {
         let api = api.clone();

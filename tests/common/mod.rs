@@ -1,4 +1,4 @@
-//! [`Home`]: a directory for a process runtime. No process stays behind, even if the test fails.
+//! [`Home`]: a directory for a process runtime. It kills the runtime's processes at the end, even if the test fails.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

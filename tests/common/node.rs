@@ -48,7 +48,7 @@ impl Kind {
 
 pub struct Node {
     pub kind: Kind,
-    /// The UID of its pod. No other test has it.
+    /// The UID for the test's pod. Each test has a different UID.
     pub uid: String,
     directory: tempfile::TempDir,
 }
@@ -66,7 +66,7 @@ pub async fn on_new_node(kind: Kind, check: impl AsyncFnOnce(&dyn ContainerRunti
     check_result
         .and(cleanup_result)
         .unwrap_or_else(|panic| resume_unwind(panic));
-    node.await_nothing_left().await;
+    node.wait_for_no_leftovers().await;
 }
 
 async fn remove_all(runtime: &dyn ContainerRuntime) {
@@ -142,7 +142,7 @@ impl Node {
                 };
                 let runtime = DockerRuntime::connect(options).await;
                 import_image();
-                let runtime = runtime.expect("a Docker engine answers (start dockerd)");
+                let runtime = runtime.expect("a Docker engine should be running (start dockerd)");
                 runtime
                     .use_pod_range(Some(&self.pod_range()))
                     .await
@@ -161,7 +161,7 @@ impl Node {
                 };
                 let kagero = env!("CARGO_BIN_EXE_kagero").into();
                 let runtime = NativeRuntime::open_with(kagero, options, clock).await;
-                let runtime = runtime.expect("the test runs as root");
+                let runtime = runtime.expect("the test should run as root");
                 let config = json!({"Entrypoint": IMAGE_ENTRYPOINT, "Cmd": IMAGE_COMMAND});
                 let imported = runtime
                     .images()
@@ -176,7 +176,7 @@ impl Node {
         }
     }
 
-    /// Runs a closure with an agent that then exits and loses its memory. Its containers keep running.
+    /// Runs `work` with a temporary agent, which then exits and loses its state. The agent's containers keep running.
     pub fn in_earlier_agent<T: Send>(
         &self,
         work: impl AsyncFnOnce(&dyn ContainerRuntime) -> T + Send,
@@ -190,8 +190,8 @@ impl Node {
         std::thread::scope(|scope| scope.spawn(agent).join().unwrap())
     }
 
-    /// Killed processes need a moment to disappear.
-    async fn await_nothing_left(&self) {
+    /// Waits until the node has no leftovers on the machine. Killed processes need a moment to disappear.
+    async fn wait_for_no_leftovers(&self) {
         let gone = async {
             while !self.leftovers().is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;

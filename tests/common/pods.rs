@@ -146,7 +146,7 @@ pub async fn find_container(runtime: &dyn ContainerRuntime, id: &str) -> Contain
     let mut found = containers
         .into_iter()
         .filter(|container| container.id == id);
-    found.next().expect("the runtime lists the container")
+    found.next().expect("the runtime should list the container")
 }
 
 /// Waits until a container ends, using the runtime's change notifications as the agent does.
@@ -193,7 +193,7 @@ pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str)
             let piece = pieces
                 .recv()
                 .await
-                .expect("the log contains the awaited text")
+                .expect("the log should contain the awaited text")
                 .unwrap();
             text.push_str(std::str::from_utf8(&piece).unwrap());
         }

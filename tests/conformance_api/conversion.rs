@@ -150,7 +150,7 @@ async fn crd_convert_mixed_list() {
     assert_eq!(
         hooks.paths().len(),
         calls_before + 1,
-        "only the first is stored in another version"
+        "only the first object should need a conversion"
     );
 }
 

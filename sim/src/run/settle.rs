@@ -14,7 +14,7 @@ use crate::run::scenarios::steps::{member_roles, ready_nodes};
 use crate::run::scenarios::until;
 use crate::world::{Plan, World};
 
-/// An idle cluster must write nothing for this long; two controllers that keep reacting to each other would write.
+/// An idle cluster must write nothing for this long. This detects two controllers that keep reacting to each other.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 /// Number of standbys that a cluster keeps beside its voters (`raft::Limits`).
 const STANDBYS: usize = 2;
@@ -46,9 +46,9 @@ pub(crate) async fn settle(
     for watcher in watchers {
         watcher.await?;
     }
-    let known = world.cluster_views();
-    replicas::check(&known)?;
-    if let Some(replica) = known.values().next() {
+    let published = world.cluster_views();
+    replicas::check(&published)?;
+    if let Some(replica) = published.values().next() {
         let owned = orphans::check(&replica.view)?;
         world.count("orphans: objects with an owner", owned);
     }
@@ -73,8 +73,8 @@ pub(crate) async fn settle(
     Ok(())
 }
 
-/// Waits until the cluster has all its members. A scenario that goes on for long after its last fault must call this
-/// first, or its own time counts against the limit in `liveness`.
+/// Waits until the cluster has all its members. A scenario that continues long after its last fault must call this
+/// function early. Otherwise `liveness` counts the rest of the scenario as recovery time.
 pub(crate) async fn wait_until_complete(world: &World) {
     let replicas_wanted = replica_count(world.plan());
     until(world, "all nodes ready and all voters there", async || {
@@ -114,10 +114,10 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
 
 /// The revision of all replicas, if they are at the same one.
 fn common_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
-    let known = world.cluster_views();
-    let mut revisions = known.values().map(|known| known.view.revision());
+    let published = world.cluster_views();
+    let mut revisions = published.values().map(|published| published.view.revision());
     let first = revisions.next()?;
-    (known.len() == replicas_wanted && revisions.all(|revision| revision == first)).then_some(first)
+    (published.len() == replicas_wanted && revisions.all(|revision| revision == first)).then_some(first)
 }
 
 /// Whether every watcher has received the last change that it selects.
@@ -144,7 +144,7 @@ fn check_recovery_times(world: &World) -> turmoil::Result {
 }
 
 /// Fails if the history has a gap, because then nothing can be checked. A gap has two possible causes. Either all
-/// replicas that applied a change died before the next step, which no scenario does, or the recording missed changes.
+/// replicas that applied a change died before the next step (no scenario causes that), or the recording missed changes.
 fn check_no_history_gap(world: &World) -> Result<(), String> {
     let gaps = world.applied_history().gaps();
     gaps.is_empty()
@@ -154,9 +154,9 @@ fn check_no_history_gap(world: &World) -> Result<(), String> {
 
 /// Checks the state with which later epochs began.
 fn check_initial_states(world: &World) -> turmoil::Result {
-    let judged = initial_states::check(&world.applied_history(), &world.history().operations)?;
-    for begun in judged {
-        let counter = match begun {
+    let start_kinds = initial_states::check(&world.applied_history(), &world.history().operations)?;
+    for start_kind in start_kinds {
+        let counter = match start_kind {
             StartKind::Restored => "judged: a restored state",
             StartKind::Recovered => "judged: a recovered state",
             StartKind::RecoveredWithUncommitted => {

@@ -60,7 +60,7 @@ pub struct Contents {
     pub stops: Vec<Stop>,
     /// Unique pods that ran when the machine was lost, until a checker takes them.
     pub lost_unique: Vec<(String, String)>,
-    /// The checkpoint that a process leaves for the next one of the same boot.
+    /// The checkpoint that a process leaves for the next process. It does not survive a reboot.
     pub checkpoint: Option<Vec<u8>>,
     /// The node's own address among its pods.
     pub gateway: Option<Ipv4Addr>,
@@ -115,7 +115,7 @@ impl Machine {
         });
     }
 
-    /// The id of the current boot; a lost machine already has that of its next boot.
+    /// The id of the current boot. For a lost machine, this is already the id of its next boot.
     pub fn boot_id(&self, name: &str) -> String {
         let boot = self.with(|contents| contents.boot);
         format!("boot-{name}-{boot}")

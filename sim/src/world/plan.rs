@@ -10,7 +10,7 @@ use kagero::store::HistoryBounds;
 
 use crate::world::faults::Schedule;
 
-/// Shorter steps than this cost time and find nothing (measured: 224–377 × real time at 5–10 ms).
+/// Shorter steps are slower and find no more bugs. With steps of 5–10 ms, a run is 224–377 times faster than real time.
 const STEP: Duration = Duration::from_millis(5);
 
 /// What one run simulates.
@@ -24,7 +24,7 @@ pub struct Plan {
     pub seed: u64,
     /// Number of machines; they are named n1, n2, …
     pub nodes: usize,
-    /// How many of them, from the first on, are the seeds that every node gets.
+    /// Number of seed nodes, whose addresses every node is given. The first machines are the seed nodes.
     pub seeds: usize,
     /// Number of voters that the cluster should have.
     pub voters: usize,

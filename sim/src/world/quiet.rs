@@ -32,8 +32,8 @@ pub(crate) struct QuietPeriod {
     returns: Vec<(Duration, Duration)>,
 }
 
-/// The machines that a fault concerns, its kind, and whether it begins (true) or ends. A restart has no duration, hence
-/// no kind.
+/// Returns the machines that `fault` affects, and a pair: the kind of fault, and whether it begins (true) or ends.
+/// The pair is `None` for a restart, which has no duration.
 fn effect(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bool)>) {
     let (names, effect): (&[String], _) = match fault {
         DriverAction::Announce(name, _) | DriverAction::LoseMachine(name) => {
@@ -149,8 +149,8 @@ impl QuietPeriod {
         disturbed.is_some_and(|last| active_faults || now <= *last + GRACE_PERIOD)
     }
 
-    /// Whether a container that was started at `started` may be surplus, on any machine. That is the case if it may
-    /// have replaced a pod of a machine with a termination notice, and that machine is back, so its pods count again.
+    /// Whether a container that was started at `started` may be surplus, on any machine. A container may have replaced a
+    /// pod of a machine with a termination notice. When that machine is back, its pods count again, so there are too many.
     pub(crate) fn may_be_surplus(&self, now: Duration, started: Duration) -> bool {
         let mut returns = self.returns.iter();
         returns.any(|(since, back)| *since <= started && now <= *back + GRACE_PERIOD)

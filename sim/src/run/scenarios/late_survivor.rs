@@ -1,5 +1,6 @@
 //! A standby registers after the newest snapshot was taken; then the processes of all other nodes die at once. All
-//! seeds are empty, and the snapshot does not mention the standby, which still has the log. The saved node list does.
+//! seed nodes restart empty. The standby still has the log. The snapshot does not mention the standby, but the node
+//! list in the object store does.
 //!
 //! While the standby lives, no cluster may form without it. In the end the operator either recovers the cluster from
 //! its log (`kagero recover`), or its machine is lost and the cluster restores the snapshot. `everything_lost.rs`
@@ -27,7 +28,7 @@ const MACHINES: usize = 4;
 /// Snapshot interval: long enough that no snapshot is taken between the registration and the loss.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(45);
 const LATE_NODE: &str = "n4";
-/// How long the standby stays alone: long enough for seeds to form a cluster if they did not look for it.
+/// How long the standby stays alone. Seed nodes that wrongly ignored the standby would form a cluster in this time.
 const ALONE_MS: (u64, u64) = (10_000, 25_000);
 /// The first revision of epoch 1.
 const EPOCH_1_START: Revision = 1 << 40;
@@ -69,7 +70,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
         world.measure_recovery();
         let record = wait_for_restore(&world).await;
-        let revision = record["revision"].as_u64().ok_or("no revision")?;
+        let revision = record["revision"].as_u64().ok_or("the restore has no revision")?;
         world.acknowledged().excuse(revision, EPOCH_1_START);
         world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
     } else {
@@ -81,8 +82,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// The operator recovers the cluster from the standby's log. The other nodes' new processes prove that the old ones are
-/// dead.
+/// The operator recovers the cluster from the standby's log. The other nodes run new processes, which proves that their
+/// old processes are dead.
 async fn recover_from_standby(world: &World) -> turmoil::Result {
     // The object store sometimes fails while the epoch is claimed, so the operator tries again.
     until(world, "a recovery", async || {

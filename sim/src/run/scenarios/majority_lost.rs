@@ -1,9 +1,11 @@
-//! Both followers vanish at once, or one vanishes and the other is cut off but declared dead. Nothing is served, and a
-//! recovery without proof is refused. When an operator declares both dead, the leader's log begins a new epoch. None of
-//! the survivor's containers may end, and returning machines, with new or old processes, must join the new epoch.
+//! Both followers vanish at once, or one vanishes and the other is cut off but declared dead. The cluster serves no
+//! requests, and refuses a recovery without proof that the followers are dead. When an operator declares both dead, a
+//! new epoch begins from the leader's log. None of the survivor's containers may end. Returning machines, with new or
+//! old processes, must join the new epoch.
 //!
-//! The leader survives, because only then no acknowledged write is lost, which every run checks. `tests/e2e_recover.rs`
-//! shows with real processes what is lost if a follower survives.
+//! The survivor is always the leader: every run checks that all acknowledged writes are kept, and only the leader is
+//! sure to have them all. `tests/e2e_recover.rs` shows with real processes
+//! what is lost if a follower survives.
 
 use std::time::Duration;
 
@@ -40,8 +42,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     recover(&world, &survivor, &others).await?;
     until(&world, "the survivor leads a new epoch", async || {
-        let known = world.cluster_views();
-        let soft_state = &known.get(&survivor)?.soft_state;
+        let views = world.cluster_views();
+        let soft_state = &views.get(&survivor)?.soft_state;
         (soft_state.leads && soft_state.cluster.epoch == 1).then_some(())
     })
     .await;
@@ -69,7 +71,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 fn is_in_new_epoch(world: &World, name: &str) -> bool {
-    let known = world.cluster_views();
-    let known = known.get(name);
-    known.is_some_and(|known| known.soft_state.cluster.epoch == 1)
+    let views = world.cluster_views();
+    let views = views.get(name);
+    views.is_some_and(|views| views.soft_state.cluster.epoch == 1)
 }

@@ -1,6 +1,6 @@
 //! Nine machines in three zones, with five voters. One zone vanishes at once, with one or two of the voters; later two
-//! more voters vanish. The remaining voters always have a quorum, and standbys replace the dead voters as far as there
-//! are any.
+//! more voters vanish. The remaining voters always have a quorum. Standbys replace the dead voters until no standby is
+//! left.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// Loses these machines at once and waits for a living leader.
+/// Makes the machines in `lost` vanish at once, and waits for a living leader.
 async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
     let (old_voters, old_leader) = (voters(world).await, leader(world));
     let lost_voters = lost.iter().filter(|name| old_voters.contains(name)).count();
@@ -147,7 +147,7 @@ fn pick_two(world: &World, voters: &[String]) -> (String, String) {
     let mut remaining = voters.to_vec();
     let mut draw = || {
         let at = world.random_range(0..=remaining.len() as u64 - 1);
-        remaining.swap_remove(usize::try_from(at).expect("one of five"))
+        remaining.swap_remove(usize::try_from(at).expect("the index is below five"))
     };
     (draw(), draw())
 }

@@ -50,8 +50,8 @@ pub struct Scenario {
     /// Gives the plan for a seed.
     plan: fn(u64) -> Plan,
     /// Coverage counters that must not be zero after a batch of [`COVERING_SEEDS`] or more: the scenario's faults, and
-    /// the branches that it is meant to reach. `raft` and `membership` count from the first fault on, or from the begin
-    /// of the schedule.
+    /// the branches that it is meant to reach. The `raft` and `membership` counters start at the first fault, or at the
+    /// start of the fault schedule.
     pub covers: &'static [&'static str],
     play: fn(World) -> LocalBoxFuture<'static, turmoil::Result>,
 }
@@ -153,7 +153,7 @@ pub const ALL: &[Scenario] = &[
     ),
     Scenario {
         name: "job_storm",
-        about: "such a Job in a storm, while a user evicts its pods: no eviction and no lost machine uses up a retry",
+        about: "an Indexed Job in a storm, while a user evicts its pods: no eviction and no lost machine uses up a retry",
         plan: full_house::plan,
         covers: indexed_job::STORM_COVERS,
         play: |world| Box::pin(indexed_job::play_storm(world)),
@@ -218,7 +218,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "spot_month",
-        about: "thirty such days of one cluster; takes minutes",
+        about: "thirty days like spot_day in one cluster; takes minutes to run",
         plan: spot_day::plan,
         covers: &[
             "fault: lose",
@@ -250,21 +250,21 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "spot_storm",
-        about: "a minute of random faults on 5 to 10 machines; they never take a majority of the voters",
+        about: "a minute of random faults on 5 to 10 machines; they never disable a majority of the voters",
         plan: spot_storm::plan,
         covers: spot_storm::COVERS,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {
         name: "network_storm",
-        about: "such a minute with a Service, routes between the machines, and a NetworkPolicy that keeps all pods apart",
+        about: "a spot_storm with a Service, routes between the machines, and a NetworkPolicy that isolates all pods",
         plan: spot_storm::network_plan,
         covers: spot_storm::NETWORK_COVERS,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {
         name: "tls_storm",
-        about: "such a minute with real TLS, workers that lie, and a user and a worker who are revoked",
+        about: "a minute of faults with real TLS, workers that lie, and a user and a worker who are revoked",
         plan: tls_storm::plan,
         covers: tls_storm::COVERS,
         play: |world| Box::pin(tls_storm::play(world)),
@@ -285,7 +285,7 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "noticed_eviction",
-        about: "the leader's machine is terminated 30 s after a notice; other machines replace it before",
+        about: "the leader's machine is terminated 30 s after a notice; other machines replace it in time",
         plan: |seed| Plan::of(seed, noticed_eviction::MACHINES),
         covers: &[
             "fault: notice",

@@ -1,6 +1,6 @@
 //! The cloud announces the termination of the leader's machine 30 s ahead. At the deadline another node must lead,
-//! three other machines must vote, and all pods must run on other machines. Until then there must be no election by
-//! timeout, and always enough ready pods. After the deadline no Service may forward to the machine.
+//! three other machines must vote, and all pods must run on other machines. Until the deadline, no election may start
+//! by timeout, and enough pods must always be ready. After the deadline no Service may forward to the machine.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,8 +20,8 @@ const REPLICAS: usize = 8;
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum time from the moment that the leader's process learns of the notice until another leader serves.
 const HAND_OVER_MAX: Duration = Duration::from_millis(100);
-/// Maximum time from the same moment until all pods run elsewhere, too.
-const REPLACED_MAX: Duration = Duration::from_secs(1);
+/// Maximum time from the moment that the leader's process learns of the notice until all pods run on other machines.
+const REPLACEMENT_TIME_MAX: Duration = Duration::from_secs(1);
 /// A step of the simulation.
 const STEP: Duration = Duration::from_millis(5);
 /// How often the pods are checked.
@@ -126,7 +126,7 @@ async fn check_until_deadline(world: &World, evicted: &str, deadline: Duration) 
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     match replaced_after {
-        Some(took) if took <= REPLACED_MAX => Ok(()),
+        Some(took) if took <= REPLACEMENT_TIME_MAX => Ok(()),
         other => Err(format!("all pods ran elsewhere {other:?} after the notice").into()),
     }
 }

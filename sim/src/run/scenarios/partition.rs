@@ -17,7 +17,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &world.client(&old_leader), PODS).await?;
     let incarnation = world.cluster_views()[&old_leader].soft_state.id;
 
-    // The old leader's pods are replaced after 15 s, like those of any silent node, and end when it is back.
+    // The old leader's pods are replaced after 15 s, like those of any silent node. They end when it reconnects.
     world.allow_container_ends(&old_leader);
     world.inflict(DriverAction::CutOff(old_leader.clone()));
     tokio::time::sleep(Duration::from_millis(STEP_DOWN_TIMEOUT_MS)).await;

@@ -13,15 +13,15 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     deploy(&world, &world.client(&first_leader), PODS).await?;
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-    let first_index = usize::try_from(world.random_range(0..=2)).expect("one of three");
+    let first_index = usize::try_from(world.random_range(0..=2)).expect("the index is small");
     let containers = world.running_containers();
     for at in 0..machines.len() {
         let name = &machines[(first_index + at) % machines.len()];
         let old_id = world.cluster_views()[name].soft_state.id.to_string();
         world.inflict(DriverAction::RestartProcess(name.clone()));
         until(&world, "the new incarnation votes", async || {
-            let known = world.cluster_views();
-            let new_id = known.get(name)?.soft_state.id.to_string();
+            let views = world.cluster_views();
+            let new_id = views.get(name)?.soft_state.id.to_string();
             let roles = member_roles(&world.client(&leader(&world)?)).await?;
             let is_voter = roles
                 .get(&new_id)

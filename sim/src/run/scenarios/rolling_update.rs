@@ -1,5 +1,5 @@
-//! A Deployment gets another image while a follower's machine vanishes. As the API shows it, no more pods may be
-//! missing than `maxUnavailable` and those of the lost machine, and there may never be too many.
+//! A Deployment gets another image while a follower's machine vanishes. The number of missing pods in the API may not
+//! exceed `maxUnavailable` plus the pods of the lost machine. The number of extra pods may not exceed `maxSurge`.
 
 use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     deploy(&world, &api, PODS).await?;
     let followers = world.others(&leader);
     let chosen = world.random_range(0..=followers.len() as u64 - 1);
-    let lost = &followers[usize::try_from(chosen).expect("a handful of followers")];
+    let lost = &followers[usize::try_from(chosen).expect("the index is small")];
     // The rollout may place more pods on the machine before it vanishes. Their number is not known yet, so allow for
     // the most that can be there at once: the machine's current pods and the surge.
     let lost_pods_max = world.machine(lost).running_pods().len() + MAX_SURGE + MAX_UNAVAILABLE;
@@ -67,7 +67,7 @@ async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
         if let Ok(pods) = pods(&api).await {
             let ready = pods.iter().filter(|pod| is_ready(pod)).count();
             if ready + MAX_UNAVAILABLE + lost_pods_max < PODS {
-                world.report_broken(format!("only {ready} of {PODS} pods are ready in a roll"));
+                world.report_broken(format!("only {ready} of {PODS} pods are ready in a rollout"));
             }
         }
         if let Ok(sets) = items(&api, REPLICA_SETS).await {
@@ -76,7 +76,7 @@ async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
             let sum: u64 = sets.iter().map(desired_replicas).sum();
             if sum > (PODS + MAX_SURGE) as u64 {
                 world.report_broken(format!(
-                    "{sum} pods are wanted of {PODS} and {MAX_SURGE} more"
+                    "the ReplicaSets want {sum} pods; the limit is {PODS} + {MAX_SURGE}"
                 ));
             }
         }

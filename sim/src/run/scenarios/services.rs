@@ -52,7 +52,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     wait_for_endpoints(&world, PODS).await;
     let followers = world.others(&leader);
     let chosen = world.random_range(0..=followers.len() as u64 - 1);
-    let lost = &followers[usize::try_from(chosen).expect("a handful of followers")];
+    let lost = &followers[usize::try_from(chosen).expect("the index is small")];
     world.inflict(DriverAction::LoseMachine(lost.clone()));
     world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
     world.inflict(DriverAction::ReturnMachine(lost.clone()));
@@ -92,7 +92,7 @@ async fn evict_the_only_pod(world: &World) -> turmoil::Result {
     Ok(())
 }
 
-/// Makes requests from these nodes for some time. Fails if one of them gets no answer in any of its tries.
+/// Sends requests from `nodes` for `duration`. Fails if a request is still unanswered after [`TRIES_MAX`] attempts.
 async fn send_requests(world: &World, nodes: &[String], duration: Duration) -> turmoil::Result {
     let end = world.elapsed() + duration;
     while world.elapsed() < end {

@@ -19,7 +19,7 @@ const MACHINES: usize = 3;
 const PODS: usize = 6;
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
-/// Once the cluster has been complete for this time, the rest of a pause between two evictions is skipped.
+/// Once all machines and pods have been back for this long, the scenario skips ahead to the next eviction.
 const SKIP_AFTER: Duration = Duration::from_secs(10);
 /// How long a machine takes from its start to its first process.
 const BOOT_MS: (u64, u64) = (20_000, 90_000);
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const OUTAGE_MAX: Duration = Duration::from_millis(86_400);
 
 pub(super) fn plan(seed: u64) -> Plan {
-    let wish = PoolSize {
+    let pool_size = PoolSize {
         min: MACHINES,
         max: MACHINES,
     };
@@ -38,7 +38,7 @@ pub(super) fn plan(seed: u64) -> Plan {
         auto_recover: true,
         snapshot_interval: Some(Duration::from_secs(60)),
         machines: MachineOptions {
-            pools: [(POOL.to_owned(), wish)].into(),
+            pools: [(POOL.to_owned(), pool_size)].into(),
             ..MachineOptions::default()
         },
         limit: DAY,
@@ -127,7 +127,7 @@ async fn evict(world: World, name: String) {
     world.inflict(DriverAction::ReturnMachine(name));
 }
 
-/// Counts the time without a leader, without pods that should run, and without machines.
+/// Adds up three downtimes: of the leader, of all pods, and of all machines.
 async fn measure_downtime(world: World) {
     let mut last = Instant::now();
     loop {

@@ -1,8 +1,8 @@
 //! One minute of typical faults of Spot machines: five to ten machines vanish, return, restart, are cut off in one or
-//! both directions, are slow, are paused or get a wrong time, alone and in groups. The faults never take a majority of
-//! the current voters.
+//! both directions, are slow, are paused or get a wrong time, alone and in groups. The faults never disable a majority
+//! of the current voters.
 //!
-//! The scenario has no checks of its own: `checkers` and `settle.rs` hold them.
+//! The scenario has no checks of its own; all checks are in `checkers` and `settle.rs`.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const MACHINES: (u64, u64) = (5, 10);
 /// Time limit of a run. Forming the cluster takes at most 20 s. The faults take a minute, and at most half a minute
 /// more to end. Then the cluster has a minute to regain all members, and the pods another minute to run.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
-/// A separate random stream for the bounds.
+/// Selects a separate random stream for the size limits that [`maybe_shrink_bounds`] draws.
 const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
 /// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in
 /// flight.
@@ -114,17 +114,17 @@ pub(super) fn noticed_plan(seed: u64) -> Plan {
 fn storm_plan(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
     // Neighbouring seeds differ in size, so that even a small batch has clusters of all sizes.
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
-    let shape = shape(u8::try_from(machines).expect("at most ten"));
+    let shape = shape(u8::try_from(machines).expect("the count is at most ten"));
     Plan {
         limit,
         schedule: draw(seed, &shape),
-        ..Plan::of(seed, usize::try_from(machines).expect("at most ten"))
+        ..Plan::of(seed, usize::try_from(machines).expect("the count is at most ten"))
     }
 }
 
-/// In half of the seeds, bounds the Raft log and the watch history so tightly that the thousand writes of a storm
-/// exceed them many times; the other half uses the shipped bounds. A separate random stream keeps the rest of the seed
-/// unchanged.
+/// For half of the seeds, makes the Raft log and the watch history so small that the thousand writes of a storm
+/// overflow them many times. The other seeds use the default limits. The limits come from a separate random stream, so
+/// the seed's other random choices do not change.
 fn maybe_shrink_bounds(plan: Plan) -> Plan {
     let mut rng = StdRng::seed_from_u64(plan.seed ^ BOUNDS_STREAM);
     if rng.random::<bool>() {

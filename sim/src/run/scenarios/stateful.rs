@@ -1,4 +1,5 @@
-//! Shared steps for scenarios with unique pods: a StatefulSet, and a user who sometimes deletes one of its pods.
+//! Shared steps for scenarios with unique pods (pods that must never run twice at the same time): a StatefulSet, and a
+//! user who sometimes deletes one of its pods.
 
 use serde_json::{Value, json};
 

@@ -19,18 +19,18 @@ pub const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The node that leads and has a complete view; `None` if several nodes claim to lead.
 pub fn leader(world: &World) -> Option<String> {
     let mut leaders = Vec::new();
-    world.for_each_cluster_view(|name, known, _| {
-        if known.soft_state.leads {
+    world.for_each_cluster_view(|name, published, _| {
+        if published.soft_state.leads {
             leaders.push(name.to_owned());
         }
     });
     leaders.pop().filter(|_| leaders.is_empty())
 }
 
-/// The machines of the living voters in a node's configuration, and the number of all its voters.
+/// Reads the Raft configuration of `node`. Returns the machines of the living voters, and the total number of voters.
 pub fn living_voters(world: &World, node: &str) -> Option<(Vec<String>, usize)> {
-    let known = world.cluster_views();
-    let voters = &known.get(node)?.soft_state.configuration.voters;
+    let published = world.cluster_views();
+    let voters = &published.get(node)?.soft_state.configuration.voters;
     let living = world.incarnations().into_iter();
     let living = living.filter(|(_, id)| voters.contains(id));
     Some((living.map(|(name, _)| name).collect(), voters.len()))
@@ -48,7 +48,7 @@ pub async fn wait_for_cluster(world: &World) -> String {
     .await
 }
 
-/// Loses these machines at once; if `is_first_alive`, the first one is only cut off.
+/// Makes `machines` vanish at once. If `is_first_alive` is true, the first machine is only cut off.
 pub fn lose(world: &World, machines: &[String], is_first_alive: bool) {
     world.measure_disaster();
     for (at, name) in machines.iter().enumerate() {
@@ -61,7 +61,7 @@ pub fn lose(world: &World, machines: &[String], is_first_alive: bool) {
     }
 }
 
-/// Brings back the machines that [`lose`] took.
+/// Brings back the machines that [`lose`] removed or cut off.
 pub fn bring_back(world: &World, machines: &[String], is_first_alive: bool) {
     for (at, name) in machines.iter().enumerate() {
         world.inflict(if is_first_alive && at == 0 {
@@ -83,7 +83,7 @@ pub async fn request_recovery(world: &World, node: &str, request: Value) -> Resu
 }
 
 /// Acts as the operator: declares these machines dead and confirms the plan. The time of a recovery is measured from
-/// the confirmation. The recovered log must be this node's.
+/// the confirmation. Fails unless the cluster is recovered from the log of `node`.
 pub async fn recover(world: &World, node: &str, dead: &[String]) -> Result<(), String> {
     let plan = request_recovery(world, node, json!({ "dead": dead })).await?;
     let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
@@ -97,7 +97,7 @@ pub async fn recover(world: &World, node: &str, dead: &[String]) -> Result<(), S
     Err(violation)
 }
 
-/// Waits for a leader other than this node.
+/// Waits for a leader other than `old_leader`.
 pub async fn wait_for_new_leader(world: &World, old_leader: &str) -> String {
     until(world, "another leader", async || {
         leader(world).filter(|found| found != old_leader)
@@ -141,8 +141,7 @@ pub async fn deploy(world: &World, api: &Client, replicas: usize) -> turmoil::Re
     Ok(())
 }
 
-/// `Some` if, according to both the API and the machines, exactly the wanted number of pods runs, and no other pod
-/// exists.
+/// Returns `Some` if exactly `wanted` pods exist and all of them run. The API and the machines must agree on this.
 pub async fn all_running(world: &World, api: &Client, wanted: usize) -> Option<()> {
     let pods = pods(api).await.ok()?;
     let running = pods.iter().filter(|pod| is_running(pod)).count();

@@ -30,7 +30,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         .collect();
     check_workers(&world, &workers).await?;
 
-    let chosen = usize::try_from(world.random_range(0..=2)).expect("one of three");
+    let chosen = usize::try_from(world.random_range(0..=2)).expect("the index is small");
     let lost = voters[chosen].clone();
     world.inflict(DriverAction::LoseMachine(lost.clone()));
     until(&world, "a standby in the lost voter's place", async || {

@@ -128,7 +128,7 @@ async fn retry_as_revoked_user(world: World, client: Client) {
     }
 }
 
-/// Revokes a worker, checks that a restart does not let it join, and allows it again.
+/// Revokes a worker, checks that the worker cannot rejoin by restarting, and then lifts the revocation.
 async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
     let worker = world.plan().workers().remove(0);
     let node = format!("/api/v1/nodes/{worker}");
@@ -155,11 +155,11 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
 async fn check_for_forgeries(world: World) {
     let mut before = kagero::store::Store::new().view();
     loop {
-        if let Some(known) = leader(&world).and_then(|name| world.cluster_views().remove(&name)) {
-            if let Err(forgery) = forged::check(&before, &known.view) {
+        if let Some(published) = leader(&world).and_then(|name| world.cluster_views().remove(&name)) {
+            if let Err(forgery) = forged::check(&before, &published.view) {
                 world.report_broken(forgery.to_string());
             }
-            before = known.view;
+            before = published.view;
         }
         sleep(Duration::from_millis(50)).await;
     }

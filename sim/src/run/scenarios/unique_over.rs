@@ -4,7 +4,7 @@
 //! worker that still runs some of the pods is cut off.
 //!
 //! `checkers/unique.rs` checks that no pod ever runs twice; `majority_lost.rs` and `everything_lost.rs` test recovery
-//! and restore as such. This scenario checks that all unique pods run again in the end, each once.
+//! and restore themselves. This scenario checks that every unique pod runs again in the end, exactly once.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(super) const COVERS: &[&str] = &[
     "cluster: epoch begun",
 ];
 
-/// Number of other pods: one for each machine. So every machine has the image, and can take a deleted unique pod.
+/// Number of ordinary pods: one for each machine. So every machine has the image, and can run a recreated unique pod.
 const OTHER_PODS: usize = MACHINES.1;
 /// Number of machines. With three, all vote, so losing two loses the majority. With seven, two have no replica.
 const MACHINES: (usize, usize) = (3, 7);
@@ -43,8 +43,8 @@ const TIME_LIMIT: Duration = Duration::from_secs(420);
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The first revision of epoch 1.
 const EPOCH_1_START: Revision = 1 << 40;
-/// Time before the operator acts, and before the lost machines return. The range includes times that are shorter and
-/// longer than a unique pod's lease, and than the time for which a leader waits before it replaces such a pod.
+/// Time before the operator acts, and before the lost machines return. The time may be shorter or longer than a unique
+/// pod's lease. It may also be shorter or longer than the leader's wait before it replaces a unique pod.
 const ALONE_MS: (u64, u64) = (0, 45_000);
 /// How long a worker stays cut off after the restore.
 const CUT_OFF_MS: (u64, u64) = (0, 30_000);
@@ -107,7 +107,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     let running_revision = world
         .cluster_views()
         .values()
-        .map(|known| known.view.revision())
+        .map(|published| published.view.revision())
         .max();
     until(world, "a snapshot with the running pods", async || {
         (Some(newest_snapshot(world)?.1.revision) >= running_revision).then_some(())
@@ -123,7 +123,7 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     world.measure_disaster();
     world.measure_recovery();
     let record = wait_for_restore(world).await;
-    let revision = record["revision"].as_u64().ok_or("no revision")?;
+    let revision = record["revision"].as_u64().ok_or("the restore has no revision")?;
     world.acknowledged().excuse(revision, EPOCH_1_START);
     world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
     world.inflict(DriverAction::Heal(cut_off_worker));
@@ -132,8 +132,8 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     Ok(())
 }
 
-/// Cuts off a worker without a replica, which then cannot learn that its pods are placed elsewhere; its leases
-/// continue.
+/// Cuts off a worker, which has no replica. The worker then cannot learn that its pods are placed on other nodes, and
+/// its leases keep running.
 async fn cut_off_a_worker(world: &World) -> String {
     let cut_off_worker = until(world, "a worker", async || {
         let leader = leader(world)?;
@@ -142,7 +142,7 @@ async fn cut_off_a_worker(world: &World) -> String {
         let workers = world.plan().names().into_iter();
         let mut workers = workers.filter(|name| !members.contains(name));
         let skipped = world.random_range(0..=1);
-        workers.nth(usize::try_from(skipped).expect("0 or 1"))
+        workers.nth(usize::try_from(skipped).expect("the number is 0 or 1"))
     })
     .await;
     world.allow_container_ends(&cut_off_worker);

@@ -1,9 +1,9 @@
 //! Tests unique pods during faults that last up to a minute. A node that cannot reach the leader must stop its unique
-//! pods when their leases end; it may reconnect before or after that. Meanwhile leaders change, processes restart, and
-//! a user deletes pods.
+//! pods when their leases end. The node may reconnect before or after the leases end. Meanwhile leaders change,
+//! processes restart, and a user deletes pods.
 //!
-//! `checkers/unique.rs` checks that none ever runs twice. This scenario checks that a process restart does not stop a
-//! unique pod, and that all of them run again in the end.
+//! `checkers/unique.rs` checks that no unique pod ever runs twice. This scenario checks that a process restart does not
+//! stop a unique pod, and that all unique pods run again in the end.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const LONGEST_FAULT_MS: u64 = 60_000;
 const TIME_LIMIT: Duration = Duration::from_secs(420);
 /// Pause between two deletions by the user.
 const DELETE_DELAY_MS: (u64, u64) = (2_000, 20_000);
-/// How long to watch after the restart: longer than any lease from before it.
+/// How long to watch after the restart: longer than any lease that was granted before the restart.
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
 /// Coverage counters that must not be zero after a batch of runs.
@@ -50,12 +50,12 @@ pub(super) fn plan(seed: u64) -> Plan {
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
     let shape = Shape {
         longest_ms: LONGEST_FAULT_MS,
-        ..Shape::storm(u8::try_from(machines).expect("at most seven"))
+        ..Shape::storm(u8::try_from(machines).expect("the count is at most seven"))
     };
     Plan {
         limit: TIME_LIMIT,
         schedule: draw(seed, &shape),
-        ..Plan::of(seed, usize::try_from(machines).expect("at most seven"))
+        ..Plan::of(seed, usize::try_from(machines).expect("the count is at most seven"))
     }
 }
 
@@ -79,7 +79,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// Restarts the process on the machine of a unique pod, which may be the leader's; the container must keep running.
+/// Restarts the process on a machine that runs a unique pod, perhaps the leader's machine. No container may stop.
 async fn restart_without_faults(world: &World) -> turmoil::Result {
     let name = random_pod_name(world);
     let runs_pod = |machine: &&str| world.machine(machine).running_pods().contains(&name);

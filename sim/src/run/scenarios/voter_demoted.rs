@@ -22,7 +22,7 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     .await;
     deploy(&world, &api, PODS).await?;
 
-    let lost = &voters[usize::try_from(world.random_range(0..=2)).expect("one of three")];
+    let lost = &voters[usize::try_from(world.random_range(0..=2)).expect("the index is small")];
     world.allow_container_ends(lost);
     world.inflict(DriverAction::CutOff(lost.clone()));
     until(&world, "a standby in its place", async || {

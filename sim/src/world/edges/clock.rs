@@ -28,7 +28,7 @@ struct ClockState {
     changed_at: Duration,
     reading_at_change: Duration,
     percent: u32,
-    /// Offset between the wall clock and the monotonic clock, beyond the start date.
+    /// How far faults have moved the wall clock. Wall time is the start date plus monotonic time plus this offset.
     wall_offset: SignedDuration,
     frozen_at: Option<Duration>,
     last_reading: Duration,
@@ -55,7 +55,7 @@ impl ClockState {
 }
 
 impl SimClock {
-    /// Sets the rate to this percentage of simulated time, and moves the wall clock by this many milliseconds.
+    /// Sets the clock's rate to `percent` of the correct rate, and moves the wall clock by `jump_ms`.
     pub fn skew(&self, sim_time: Duration, percent: u32, jump_ms: i64) {
         let mut state = self.0.borrow_mut();
         state.reading_at_change = state.reading_at(sim_time);
@@ -85,7 +85,7 @@ impl SimClock {
     }
 
     fn wall_at(&self, sim_time: Duration) -> Timestamp {
-        let epoch = Timestamp::from_second(START_SECONDS).expect("a constant within jiff's range");
+        let epoch = Timestamp::from_second(START_SECONDS).expect("the start date is valid");
         let now = SignedDuration::try_from(self.read(sim_time)).expect("simulated hours fit");
         epoch + now + self.0.borrow().wall_offset
     }

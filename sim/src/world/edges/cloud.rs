@@ -1,7 +1,7 @@
 //! [`SimCloud`]: a simulated Azure, AWS or Google Cloud, chosen by the seed. Nodes use the shipped cloud clients, and
-//! `fake_clouds` answers as the real services do. The driver reports to it which machines are lost and come back.
+//! `fake_clouds` answers as the real services do. The driver tells `SimCloud` which machines are lost or back.
 //!
-//! The metadata services answer at once, the API slowly and sometimes with an error.
+//! The metadata services answer at once. The cloud's API answers slowly, and sometimes with an error.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -65,10 +65,10 @@ impl SimCloud {
         self.0.provider
     }
 
-    /// Announces the termination of a machine for this simulated time.
+    /// Announces that `machine` will be terminated at the simulated time `deadline`.
     pub fn announce(&self, machine: &str, deadline: Duration) {
         self.clear_notice(machine);
-        let start = Timestamp::from_second(START_SECONDS).expect("a constant within jiff's range");
+        let start = Timestamp::from_second(START_SECONDS).expect("the start date is valid");
         let mut state = self.0.state.borrow_mut();
         state
             .terminations

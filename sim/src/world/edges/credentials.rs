@@ -18,7 +18,7 @@ use kagero_trust::{
 /// The cluster's secret.
 pub(super) static SECRET: LazyLock<ClusterSecret> = LazyLock::new(|| {
     let text = ClusterSecret::generate(std::array::from_fn(|at| at as u8));
-    ClusterSecret::parse(&text).expect("a secret that was just made")
+    ClusterSecret::parse(&text).expect("a generated secret is valid")
 });
 
 /// The time after which a machine's supervisor restarts a worker that the cluster rejected.
@@ -51,7 +51,7 @@ pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> R
     let identity = Some((certificate.as_bytes(), key.as_bytes()));
     let user = User::new(network, roots.as_bytes(), identity, SERVER_NAME);
     Rc::new(
-        user.expect("certificates that were just made")
+        user.expect("newly issued certificates are valid")
             .in_simulated_time(),
     )
 }
@@ -78,13 +78,13 @@ pub(crate) async fn secure_worker(env: &mut Env, node: &str, seeds: &[String]) -
         labels: BTreeMap::new(),
         ends: None,
     });
-    let token = JoinToken::parse(&token).expect("a token that was just made");
-    let wish = JoinRequest {
+    let token = JoinToken::parse(&token).expect("a newly signed token is valid");
+    let join_request = JoinRequest {
         node: node.to_owned(),
         labels: BTreeMap::new(),
     };
     loop {
-        match Worker::join(env, token.clone(), wish.clone(), seeds.to_vec()).await {
+        match Worker::join(env, token.clone(), join_request.clone(), seeds.to_vec()).await {
             Ok(worker) => return worker,
             Err(error) => tracing::info!(%error, "the worker starts again"),
         }

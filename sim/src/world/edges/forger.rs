@@ -1,5 +1,5 @@
 //! [`Forger`]: the network of a compromised worker. Whenever the node sends a heartbeat to its leader, the forger adds
-//! reports that the pods of all other nodes have failed. `checkers/forged.rs` checks that none of them is stored.
+//! reports that the pods of all other nodes have failed. `checkers/forged.rs` checks that no forged report is stored.
 
 use std::io;
 use std::net::SocketAddr;
@@ -75,10 +75,10 @@ impl Listener for ForgingListener {
     }
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
-        let (outside, remote) = self.0.accept().await?;
-        let (for_node, inside) = tokio::io::duplex(BUFFER_BYTES);
-        let (mut from_leader, to_leader) = tokio::io::split(outside);
-        let (from_node, mut to_node) = tokio::io::split(inside);
+        let (leader_stream, remote) = self.0.accept().await?;
+        let (for_node, node_stream) = tokio::io::duplex(BUFFER_BYTES);
+        let (mut from_leader, to_leader) = tokio::io::split(leader_stream);
+        let (from_node, mut to_node) = tokio::io::split(node_stream);
         let victims = self.1.clone();
         // When one direction ends, for whatever reason, both ends see a closed connection.
         tokio::task::spawn_local(async move {

@@ -19,7 +19,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::{PauseSwitch, credentials};
 
-/// Pairs of hosts, from and to, between which messages are dropped.
+/// The `(from, to)` pairs of hosts between which messages are dropped.
 #[derive(Clone, Debug, Default)]
 pub struct Cuts(Rc<RefCell<BTreeSet<(String, String)>>>);
 
@@ -43,8 +43,8 @@ impl Cuts {
     }
 }
 
-/// turmoil's network as one host sees it. Connecting over a cut link blocks forever, like connecting to a vanished
-/// machine, which blocks for minutes. (turmoil itself would return "refused", which only a running machine can do.)
+/// turmoil's network as one host sees it. Connecting over a cut link blocks forever; in reality, connecting to a
+/// vanished machine blocks for minutes. (turmoil itself would return "refused", but only a running machine can refuse.)
 /// While the host is paused, it neither sends nor receives data.
 #[derive(Clone, Debug)]
 pub struct SimNetwork {

@@ -1,7 +1,7 @@
 //! A simulated object store, which outlives every machine. It is slow, and it sometimes answers with an error.
 //!
 //! A successful response is always correct. An operation that failed may have taken effect anyway, as if only the
-//! response was lost. The store never loses objects or serves old content, because real stores guarantee that.
+//! response was lost. Like real stores, this store never loses objects and never serves old content.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
 //! [`PauseSwitch`]: holds back a process's network traffic while the process is paused.
 //!
-//! turmoil cannot leave out a single host: it either runs every host or crashes one. So a pause is imitated by its
+//! turmoil cannot pause a single host: it can only run the host or crash it. So a pause is imitated by its
 //! effects: nothing is sent, nothing is read, the clock stands still (`clock.rs`), and afterwards everything arrives at
-//! once. tokio's timers inside the process continue, but their effects stay inside too.
+//! once. tokio's timers inside the process keep firing, but nothing outside the process can notice them.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

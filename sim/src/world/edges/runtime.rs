@@ -2,8 +2,8 @@
 //! they are stopped.
 //!
 //! While a process is paused, its requests neither start nor make progress, so a request from before the pause may take
-//! effect after it. The container engine stands still too, as if the whole machine did. A real engine would continue
-//! without its client, and would finish earlier, never later.
+//! effect after the pause. The container engine stands still too, as if the whole machine were paused. A real engine
+//! would keep working without its client, so it would finish a request earlier than this one, never later.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;

@@ -7,8 +7,8 @@ use std::time::Duration;
 /// Something that only the driver can do, because it may stop hosts and cut links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DriverAction {
-    /// The cloud announces that it will take the machine away after this time. It does not do so by itself: that takes
-    /// a `LoseMachine`.
+    /// The cloud announces that it will take the machine away after this time. This action is only the announcement;
+    /// a later `LoseMachine` removes the machine.
     Announce(String, Duration),
     /// The machine vanishes: its peers see silence, its containers are gone.
     LoseMachine(String),
@@ -17,7 +17,7 @@ pub enum DriverAction {
     /// The machine's process dies and is started again at once. Its containers keep running; its peers see connection
     /// resets.
     RestartProcess(String),
-    /// The machine's process has ended itself, and its supervisor starts the next.
+    /// The machine's process has exited by itself, and its supervisor starts a new process.
     StartNext(String),
     /// Cuts the machine off from all other machines. Clients still reach it.
     CutOff(String),

@@ -1,7 +1,7 @@
 //! Draws fault schedules from seeds.
 //!
-//! It does not check whether a fault is safe. When its time has come, `injector.rs` delays or skips a fault that would
-//! take a majority of the voters.
+//! This module does not check whether a fault is safe. When a fault is due, `injector.rs` delays or skips it if it
+//! would disable a majority of the voters.
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
@@ -21,8 +21,8 @@ const PARTITION_INTERVAL_MS: (u64, u64) = (3_000, 25_000);
 const SPLITS_PERCENT: u32 = 60;
 /// Pause between two termination notices.
 const NOTICE_INTERVAL_MS: (u64, u64) = (3_000, 20_000);
-/// How many seconds ahead clouds announce a termination, each with its percentage: GCP and Azure 30 s, AWS 120 s, some
-/// not at all.
+/// Pairs of a notice period in seconds and its probability in percent. GCP and Azure announce a termination 30 s ahead,
+/// AWS 120 s ahead, and some terminations come without warning.
 const NOTICES: [(u32, u32); 3] = [(30, 60), (120, 20), (0, 20)];
 /// Pause between two groups of faults; so short that they overlap most of the time.
 const GROUP_INTERVAL_MS: (u64, u64) = (200, 6_000);
@@ -32,7 +32,7 @@ const DURATION_MS: (u64, u64) = (100, 20_000);
 const PAUSE_DURATION_MS: (u64, u64) = (50, 8_000);
 /// One-way latency of a slow machine: from an intercontinental latency up to an election timeout.
 const SLOW_MS: (u32, u32) = (20, 400);
-/// Rates of bad clocks, in percent. Real clocks err by a thousandth of this; larger errors find more bugs.
+/// Rates of bad clocks, in percent. The error of a real clock is a thousand times smaller; large errors find more bugs.
 const SKEW_PERCENT: (u32, u32) = (80, 125);
 /// How far a wall clock jumps when an administrator sets it.
 const JUMP_MS: (i32, i32) = (-30_000, 30_000);
@@ -105,17 +105,17 @@ impl Generator {
     }
 
     fn draw_duration(&mut self) -> u64 {
-        // The cube makes short faults frequent, also those that end before any node notices.
+        // Cubing the fraction makes short faults frequent, including faults that end before any node notices.
         let fraction: f64 = self.rng.random();
         DURATION_MS.0 + (fraction.powi(3) * (self.shape.longest_ms - DURATION_MS.0) as f64) as u64
     }
 
     fn add_group(&mut self, at: u64) {
         match self.rng.random_range(0..100_u32) {
-            0..80 => self.add_single(at),
-            80..86 => self.add_together(at),
-            86..91 => self.add_swizzle(at),
-            91..95 => self.add_rolling(at),
+            0..80 => self.add_single_fault(at),
+            80..86 => self.add_simultaneous_losses(at),
+            86..91 => self.add_staggered_cut_offs(at),
+            91..95 => self.add_rolling_upgrade(at),
             _ => self.add_join_storm(at),
         }
     }
@@ -137,7 +137,7 @@ impl Generator {
         });
     }
 
-    fn add_single(&mut self, at: u64) {
+    fn add_single_fault(&mut self, at: u64) {
         let duration_ms = self.draw_duration();
         let (fault, duration_ms) = match self.rng.random_range(0..100_u32) {
             0..25 => (Fault::Lose, duration_ms),
@@ -235,14 +235,14 @@ impl Generator {
         numbers.into_iter().map(Target::Machine).collect()
     }
 
-    fn add_together(&mut self, at: u64) {
+    fn add_simultaneous_losses(&mut self, at: u64) {
         for target in self.draw_machines() {
             let duration_ms = self.draw_duration();
             self.add(at, Fault::Lose, target, duration_ms, Pattern::Together);
         }
     }
 
-    fn add_swizzle(&mut self, at: u64) {
+    fn add_staggered_cut_offs(&mut self, at: u64) {
         let targets = self.draw_machines();
         let mut durations: Vec<u64> = targets
             .iter()
@@ -258,7 +258,7 @@ impl Generator {
 
     /// Draws which machines restart, and when each turn may begin at the earliest. `rolling.rs` decides the order at
     /// run time.
-    fn add_rolling(&mut self, at: u64) {
+    fn add_rolling_upgrade(&mut self, at: u64) {
         let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
         numbers.shuffle(&mut self.rng);
         let mut from = at;

@@ -1,8 +1,8 @@
 //! [`Injector`]: injects the faults of a schedule at their times, if that is safe.
 //!
 //! A fault is safe if a majority of the voters still works (`quorum.rs`). An unsafe fault waits for some seconds and is
-//! then left out. A schedule itself may contain unsafe faults, so that it stays valid when faults are removed to shrink
-//! it.
+//! then skipped. A schedule may contain unsafe faults. So a schedule stays valid when the shrinker removes some of its
+//! faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,8 +20,8 @@ use crate::world::World;
 
 /// A fault that is still unsafe, or still has no target, is left out after this time.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
-/// A machine that is unreachable for longer may lose its pods: they are replaced after 15 s without a heartbeat, and
-/// the leader needs some seconds to reach the machine again.
+/// A machine that is unreachable for longer than this may lose its pods. Pods are replaced after 15 s without a
+/// heartbeat, and the leader needs some seconds to reach the machine again.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(8);
 /// If two faults of a machine are closer together than this, the leader may see a single silence.
 const FAULT_GAP_MIN: Duration = Duration::from_secs(10);
@@ -35,10 +35,10 @@ const EVICT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// For notices of 0 s: the machine goes within this many milliseconds after the notice. Its process asks the cloud
 /// every second, so it mostly learns of the notice, but too late to act.
-const TOO_LATE_MS: (u64, u64) = (50, 1_500);
-/// A separate random stream for these times. Each notice has its own, so that removing faults from a schedule does not
-/// move the others.
-const TOO_LATE_STREAM: u64 = 0xfa17_5c4e_d01e_0003;
+const LATE_NOTICE_MS: (u64, u64) = (50, 1_500);
+/// A separate random stream for [`LATE_NOTICE_MS`]. Each notice seeds its own generator, so removing faults from a
+/// schedule does not change the times of the remaining notices.
+const LATE_NOTICE_STREAM: u64 = 0xfa17_5c4e_d01e_0003;
 
 /// The state of a schedule that is being injected.
 pub struct Injector {
@@ -159,8 +159,9 @@ impl Injector {
         }
     }
 
-    /// Chooses which of two groups is cut off: one without a majority of the voters. It must not contain all seeds
-    /// either: seeds that are all empty and reach no other node bootstrap a new cluster (see README).
+    /// Chooses the side of a split that is cut off: `group` or all other machines. That side must not have a majority of
+    /// the voters. It must not contain all seed nodes either: if all seed nodes are empty and reach no other node, they
+    /// bootstrap a new cluster (see README).
     fn choose_split_side(&self, group: Vec<String>, world: &World) -> Option<Victims> {
         let others = world
             .machines()
@@ -181,8 +182,8 @@ impl Injector {
         })
     }
 
-    /// Chooses two machines to separate, if the voters keep their majority without either. If one of them leads, the
-    /// other counts as unable to vote; the remaining majority stays connected.
+    /// Accepts a pair of machines for a cut link only if the voters would keep their majority without the first machine,
+    /// and also without the second. A machine of the pair that does not lead then counts as unable to vote.
     fn choose_link(&self, pair: Vec<String>, world: &World) -> Option<Victims> {
         let can_fail = |name: &String| self.is_safe(std::slice::from_ref(name), world);
         if pair.len() != 2 || !pair.iter().all(can_fail) {
@@ -206,7 +207,7 @@ impl Injector {
         turn
     }
 
-    /// Whether a machine may have this fault now, apart from faults of groups.
+    /// Whether `fault` may hit `machine` now. Not used for faults that hit several machines.
     fn can_inject(&self, fault: Fault, machine: &str, world: &World) -> bool {
         let name = machine.to_owned();
         let is_busy = if fault.can_disable_voter() {
@@ -239,19 +240,19 @@ impl Injector {
     /// Takes away a machine whose notice has run out; if that is not safe, tries again later.
     fn evict(
         &mut self,
-        noticed: ActiveFault,
+        notice_fault: ActiveFault,
         now: Duration,
         world: &World,
     ) -> Option<DriverAction> {
-        let (machine, downtime) = (noticed.victims.first().to_owned(), noticed.downtime);
+        let (machine, downtime) = (notice_fault.victims.first().to_owned(), notice_fault.downtime);
         if !self.can_inject(Fault::Lose, &machine, world) {
             let ends_at = now + EVICT_RETRY_DELAY;
-            self.active.push(ActiveFault { ends_at, ..noticed });
+            self.active.push(ActiveFault { ends_at, ..notice_fault });
             return None;
         }
         let role = role_name(&machine, world);
         world.count(&format!("notice: taken away as {role}"), 1);
-        if noticed.fault == Fault::Notice(0) {
+        if notice_fault.fault == Fault::Notice(0) {
             let was_received = world.cloud().notice_received_at(&machine).is_some();
             world.count("notice: 0 s, heard", u64::from(was_received));
         }
@@ -362,9 +363,9 @@ const fn millis(millis: u64) -> Duration {
 fn notice_period(planned: &Planned, seed: u64) -> Option<Duration> {
     match planned.fault {
         Fault::Notice(0) => {
-            let seed = seed ^ TOO_LATE_STREAM ^ planned.at_ms.rotate_left(32);
+            let seed = seed ^ LATE_NOTICE_STREAM ^ planned.at_ms.rotate_left(32);
             let mut rng = StdRng::seed_from_u64(seed);
-            Some(millis(rng.random_range(TOO_LATE_MS.0..=TOO_LATE_MS.1)))
+            Some(millis(rng.random_range(LATE_NOTICE_MS.0..=LATE_NOTICE_MS.1)))
         }
         Fault::Notice(seconds) => Some(Duration::from_secs(seconds.into())),
         _ => None,
@@ -430,8 +431,8 @@ mod tests {
             let schedule: Schedule = "700 notice:0 machine:1 1000 single".parse().unwrap();
             let planned = &schedule.faults()[0];
             let period = notice_period(planned, seed).unwrap();
-            assert!(period >= millis(TOO_LATE_MS.0), "seed {seed}: {period:?}");
-            assert!(period <= millis(TOO_LATE_MS.1), "seed {seed}: {period:?}");
+            assert!(period >= millis(LATE_NOTICE_MS.0), "seed {seed}: {period:?}");
+            assert!(period <= millis(LATE_NOTICE_MS.1), "seed {seed}: {period:?}");
             assert_eq!(notice_period(planned, seed), Some(period));
             all.push(period);
         }

@@ -92,7 +92,7 @@ impl Links {
         self.slow.get(one).max(self.slow.get(other)).copied()
     }
 
-    /// Changes turmoil's links accordingly.
+    /// Updates turmoil's links to match the active faults.
     pub fn sync(&mut self, sim: &turmoil::Sim<'_>, world: &World) {
         let hosts: Vec<String> = world
             .machines()
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn splits_and_single_cuts_leave_all_other_links() {
+    fn splits_and_single_cuts_do_not_affect_other_links() {
         let group = |names: [&str; 2]| names.map(str::to_owned).into();
         let mut links = Links {
             splits: vec![group(["n1", "n2"])],

@@ -43,7 +43,7 @@ pub enum Fault {
         /// Milliseconds, forwards or back.
         jump_ms: i32,
     },
-    /// Some machines cannot exchange messages with all others.
+    /// The machines form two groups, and no message passes between the groups.
     Split,
     /// Two machines cannot exchange messages; both still reach all others.
     Link,
@@ -71,7 +71,7 @@ pub enum Target {
 pub struct Group(u32);
 
 impl Group {
-    /// The largest number; a world has no more machines.
+    /// The largest machine number. A world never has more machines than this.
     pub const NUMBER_MAX: u8 = 31;
 
     /// Adds a machine.
@@ -80,7 +80,7 @@ impl Group {
     /// If the number is greater than [`Group::NUMBER_MAX`].
     #[must_use]
     pub fn with(self, number: u8) -> Self {
-        assert!(number <= Self::NUMBER_MAX, "machine {number}");
+        assert!(number <= Self::NUMBER_MAX, "machine number {number} is too large");
         Self(self.0 | 1 << number)
     }
 

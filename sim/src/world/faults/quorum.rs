@@ -1,9 +1,9 @@
-//! Decides which machines may fail now without taking a majority of the voters. Every random schedule relies on it.
+//! Decides which machines may fail now while a majority of the voters keeps working. Every random schedule needs this.
 //!
-//! It is pessimistic: a fault is allowed only if every configuration that may still become valid keeps a majority. A
-//! configuration is valid as soon as it is in a leader's log. An older one becomes valid again if that
-//! leader is lost before it could replicate the newer one. So this looks at the configurations of all living replicas
-//! of the newest term.
+//! The check is pessimistic: a fault is allowed only if every configuration that may still become valid keeps a
+//! majority. A configuration is valid as soon as it is in a leader's log. The previous configuration becomes valid
+//! again if that leader is lost before it has replicated the new one. So the check reads the configurations of all
+//! living replicas of the newest term.
 
 use std::collections::BTreeSet;
 
@@ -25,13 +25,13 @@ pub fn majority_survives(
         .map(|(_, id)| *id)
         .collect();
     let mut configurations = Vec::new();
-    world.for_each_cluster_view(|name, known, _| {
+    world.for_each_cluster_view(|name, published, _| {
         if !is_impaired(name) {
             let SoftState {
                 term,
                 configuration,
                 ..
-            } = &known.soft_state;
+            } = &published.soft_state;
             configurations.push((*term, configuration.clone()));
         }
     });
@@ -43,7 +43,7 @@ pub fn majority_survives(
     keeps_majority(&replicas, &working)
 }
 
-/// Like [`majority_survives`] for one machine, if only lost machines count as failed.
+/// Like [`majority_survives`] for one machine, but ignores all active faults except lost machines.
 pub fn keeps_majority_without(world: &World, machine: &str) -> bool {
     majority_survives(world, &[machine.to_owned()], |_| false)
 }
@@ -106,7 +106,7 @@ mod tests {
         let three = configuration(&[1, 2, 3], &[]);
         assert!(keeps(&[(1, &three)], &[1, 2, 9]));
         assert!(!keeps(&[(1, &three)], &[1, 8, 9]));
-        assert!(!keeps(&[], &[1, 2, 3]), "no replicas, no majority");
+        assert!(!keeps(&[], &[1, 2, 3]), "a majority needs replicas");
     }
 
     #[test]

@@ -56,9 +56,9 @@ pub fn role_name(machine: &str, world: &World) -> &'static str {
 fn leader_and_configuration(world: &World) -> Option<(String, Arc<Configuration>)> {
     let leader = leader(world)?;
     let mut configuration = None;
-    world.for_each_cluster_view(|name, known, _| {
+    world.for_each_cluster_view(|name, published, _| {
         if name == leader {
-            configuration = Some(known.soft_state.configuration.clone());
+            configuration = Some(published.soft_state.configuration.clone());
         }
     });
     Some((leader, configuration?))

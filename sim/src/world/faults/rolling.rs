@@ -1,10 +1,10 @@
 //! [`Rolling`]: a rolling upgrade, which restarts workers first, then standbys, then voters, and the leader last. It
 //! waits until the previous machine is Ready again.
 //!
-//! In a schedule an upgrade is one restart per machine: together they say which machines take part, and when each
-//! restart may begin at the earliest. The order is decided here at run time, because roles change meanwhile; machines
-//! of one role keep the schedule's order. Waiting is limited, because another fault may hit the machine. The same
-//! version of the program restarts.
+//! A schedule describes an upgrade as one restart per machine. These restarts say which machines take part, and the
+//! earliest time of each turn (the restart of one machine). The order is decided here at run time, because roles change
+//! during the upgrade. Machines with the same role keep the schedule's order. The wait for a machine has a timeout,
+//! because another fault may hit the machine. The upgrade does not really change the version of the program.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -81,8 +81,8 @@ impl Rolling {
         is_upgrade
     }
 
-    /// Begins an upgrade: collects the machines of the due and the later restarts, until one would come a second time.
-    /// That one begins the next upgrade.
+    /// Begins an upgrade: collects the machines of the due restarts and the later restarts. Stops at the first machine
+    /// that appears twice, because its second restart belongs to the next upgrade.
     fn begin_upgrade<'a>(&mut self, later: impl Iterator<Item = &'a Planned>) {
         let mut seen = BTreeSet::new();
         let turns = self.turns.iter();
@@ -164,9 +164,9 @@ fn is_ready_again(previous: &Restarted, world: &World) -> bool {
         return false;
     };
     let mut ready = false;
-    world.for_each_cluster_view(|name, known, _| {
+    world.for_each_cluster_view(|name, published, _| {
         let key = format!("nodes//{}", previous.machine);
-        let record = known.view.get(&key).filter(|_| name == leader);
+        let record = published.view.get(&key).filter(|_| name == leader);
         let node = record.and_then(|record| serde_json::from_slice::<Value>(&record.value).ok());
         ready |= node.is_some_and(|node| {
             let registered = &node["metadata"]["annotations"][INCARNATION];
