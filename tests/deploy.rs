@@ -24,7 +24,8 @@ fn documents(file: &str) -> Vec<Value> {
         .collect()
 }
 
-/// Asserts that the type has all fields of a document: unknown ones are missing when it is serialised again.
+/// Asserts that `T` has all fields of a document. A field that `T` lacks is lost when the document is converted to `T`
+/// and back.
 fn assert_fields_known<T: DeserializeOwned + serde::Serialize>(document: &Value) {
     let typed: T = serde_json::from_value(document.clone()).unwrap();
     let round_tripped = serde_json::to_value(typed).unwrap();
@@ -32,16 +33,16 @@ fn assert_fields_known<T: DeserializeOwned + serde::Serialize>(document: &Value)
     assert!(missing.is_none(), "unknown field {}", missing.unwrap());
 }
 
-/// The path of the first field in `given` that is missing in `kept`.
-fn first_missing_field(given: &Value, kept: &Value, path: &str) -> Option<String> {
-    match given {
+/// The path of the first field in `original` that is missing in `round_tripped`.
+fn first_missing_field(original: &Value, round_tripped: &Value, path: &str) -> Option<String> {
+    match original {
         Value::Object(fields) => fields.iter().find_map(|(name, value)| {
-            first_missing_field(value, &kept[name], &format!("{path}.{name}"))
+            first_missing_field(value, &round_tripped[name], &format!("{path}.{name}"))
         }),
         Value::Array(items) => items.iter().enumerate().find_map(|(index, item)| {
-            first_missing_field(item, &kept[index], &format!("{path}[{index}]"))
+            first_missing_field(item, &round_tripped[index], &format!("{path}[{index}]"))
         }),
-        one => (one != kept).then(|| path.to_owned()),
+        scalar => (scalar != round_tripped).then(|| path.to_owned()),
     }
 }
 
@@ -105,7 +106,7 @@ fn assert_systemd_accepts(name: &str) {
         .arg("verify")
         .arg(&copy)
         .output();
-    let printed = printed.expect("systemd-analyze is here: tests/run installs it");
+    let printed = printed.expect("tests/run should have installed systemd-analyze");
     let printed = (
         printed.status.success(),
         String::from_utf8_lossy(&printed.stderr).into_owned(),
@@ -127,10 +128,10 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
         text += "\n| flag | default | |\n|---|---|---|\n";
     }
     for arg in rows {
-        let words = |joined: Vec<String>| joined.join(" ");
+        let join_words = |parts: Vec<String>| parts.join(" ");
         let takes_value = arg.get_action().takes_values();
         let value = arg.get_value_names().filter(|_| takes_value);
-        let value = words(
+        let value = join_words(
             value
                 .unwrap_or_default()
                 .iter()
@@ -148,7 +149,7 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
         // clap appends a computed default to the help text.
         let (help, computed_default) = help.split_once(" [default: ").unwrap_or((&help, "]"));
         let declared_default = arg.get_default_values().iter();
-        let declared_default = words(
+        let declared_default = join_words(
             declared_default
                 .map(|value| value.to_string_lossy().into_owned())
                 .collect(),
@@ -185,7 +186,7 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
 }
 
 #[test]
-fn flags_in_the_readme_are_the_programs() {
+fn the_readme_lists_the_flags_of_the_program() {
     const README: &str = "deploy/README.md";
     let mut cli = kagero::cli::Cli::command();
     cli.build();
@@ -203,7 +204,7 @@ fn flags_in_the_readme_are_the_programs() {
         let text = [before, FLAGS_BEGIN, &expected, FLAGS_END, after].concat();
         return fs::write(README, text).unwrap();
     }
-    assert_eq!(flags, expected, "{README} says how to write its flags anew");
+    assert_eq!(flags, expected, "outdated flags: see {README} for the fix");
 }
 
 #[test]

@@ -53,15 +53,15 @@ async fn runtime_with_program(
     };
     let clean_up = CleanUp(scope.to_owned());
     let runtime = DockerRuntime::connect(options).await;
-    let runtime = runtime.expect("a Docker engine answers (start dockerd)");
+    let runtime = runtime.expect("a Docker engine should be running (start dockerd)");
     import_image();
     (runtime, clean_up)
 }
 
-/// While one container keeps replacing a directory of the volume by a link to the machine's `/etc`, another container
-/// mounts it.
+/// One container keeps replacing a directory of the volume with a symlink to the host's `/etc`. Meanwhile, another
+/// container mounts that directory.
 #[actix_web::test]
-async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
+async fn a_symlink_in_a_volume_does_not_expose_the_hosts_files() {
     const STARTS: u32 = 8;
     let dir = tempfile::tempdir().unwrap();
     let (runtime, _clean_up) = runtime("test-links", dir.path()).await;
@@ -97,14 +97,15 @@ async fn no_container_gets_the_machines_files_by_a_link_in_a_volume() {
     println!("{started} of {STARTS} started");
     let status = docker(&["inspect", "--format", "{{.State.Status}}", &writer_id]);
     assert_eq!(status.trim(), "running", "the writer must not stay paused");
-    // A container that stayed paused, because its process ended, continues at the next listing.
+    // A container stays paused if the process that paused it has exited. The next `list` must resume the container.
     docker(&["pause", &writer_id]);
     runtime.list().await.unwrap();
     let status = docker(&["inspect", "--format", "{{.State.Status}}", &writer_id]);
     assert_eq!(status.trim(), "running");
 }
 
-/// A broken event stream increments the counter every second, so an unchanged counter proves that the stream is open.
+/// A broken event stream causes a notification every second. So a time without notifications proves that the stream is
+/// open.
 #[actix_web::test]
 async fn the_engines_event_stream_reports_only_real_changes() {
     const QUIET_TIME: Duration = Duration::from_secs(3);
@@ -114,20 +115,20 @@ async fn the_engines_event_stream_reports_only_real_changes() {
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
     let spec = container("u", &sandbox_id, "exec sleep 1000");
     let id = runtime.start_container(&spec).await.unwrap().id;
-    let mut changed = runtime.changed();
+    let mut changes = runtime.changed();
     let settled = async {
         // First skip the events of the two starts, which may arrive late.
-        while let Ok(notification) = tokio::time::timeout(QUIET_TIME, changed.changed()).await {
+        while let Ok(notification) = tokio::time::timeout(QUIET_TIME, changes.changed()).await {
             notification.unwrap();
         }
     };
     tokio::time::timeout(TIMEOUT, settled)
         .await
-        .expect("notifications stop when nothing changes");
+        .expect("notifications should stop when nothing changes");
     docker(&["kill", &id]);
-    tokio::time::timeout(EVENT_TIMEOUT, changed.changed())
+    tokio::time::timeout(EVENT_TIMEOUT, changes.changed())
         .await
-        .expect("the container's exit is notified")
+        .expect("the container's exit should cause a notification")
         .unwrap();
     assert_eq!(wait_for_exit(&runtime, &id).await.code, 137);
 }
@@ -160,7 +161,7 @@ async fn an_image_of_the_program_has_its_entry_point() {
     docker(&["rmi", &image]);
 }
 
-/// Builds the image three times: the second build equals the first, the third does not.
+/// Builds the image several times. An unchanged program reuses the image; a changed program gets a new image.
 #[actix_web::test]
 async fn a_build_replaces_the_image_of_the_previous_build() {
     const NAME: &str = "kagero.test/builds";
@@ -202,7 +203,7 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
     runtime.remove_container(&container_id).await.unwrap();
     content.push(0);
     let (_, _clean_up, third, third_name) = build(&content).await;
-    assert_eq!(images().trim(), third, "only the newest is left");
+    assert_eq!(images().trim(), third, "only the newest image should be left");
     docker(&["rmi", &third_name]);
     assert_eq!(images(), "");
 }

@@ -21,7 +21,7 @@ use dev::{
     status_of, until, web_manifest,
 };
 
-/// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
+/// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(40);
 /// A killed node must vote again within this time: its process is started after 1 s and has 10 s to join.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(11);
@@ -81,7 +81,7 @@ fn kubectl_manages_a_deployment() {
     assert!(blue.iter().all(is_blue));
     dev.kubectl_ok(&["rollout", "undo", "deployment/web"]);
     dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
-    let rolled_back = until("five old ones run", STEP_TIMEOUT, || running_pods(&dev, 5));
+    let rolled_back = until("five old pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
     assert!(!rolled_back.iter().any(is_blue));
 
     let described = dev.kubectl_ok(&["describe", "deployment", "web"]);
@@ -149,7 +149,7 @@ fn two_schedulable_nodes() {
     until("the watch shows the deletion", STEP_TIMEOUT, || {
         find_line(&|line| line.starts_with(victim) && line.contains("Terminating"))
     });
-    until("the watch shows the successor", STEP_TIMEOUT, || {
+    until("the watch shows the new pod", STEP_TIMEOUT, || {
         find_line(&|line| {
             line.starts_with("web-")
                 && !pod_names.iter().any(|name| line.starts_with(name))
@@ -172,7 +172,7 @@ fn container_statuses(pods: &[Value]) -> BTreeMap<String, Value> {
     pods.iter().map(entry).collect()
 }
 
-/// Process ids of these pods' containers, by pod. They are found by the host name in their environment.
+/// The process ids of each pod's containers. A process belongs to the pod that its `HOSTNAME` variable names.
 fn processes(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
     let hostname_variable = |name: &str| format!("HOSTNAME={name}").into_bytes();
     let mut found: BTreeMap<String, BTreeSet<u32>> = names(pods)
@@ -219,8 +219,8 @@ impl Victim {
         signal(self.pid, Signal::KILL);
     }
 
-    /// Whether, according to `api_node`, the node votes with a new Raft identity and the killed one does not vote any
-    /// more. Until then the cluster cannot survive another loss.
+    /// Asks `api_node` whether the victim votes with a new Raft identity, and whether its old identity was removed.
+    /// Until both are true, the cluster cannot survive the loss of another voter.
     fn votes_again(&self, api_node: &NodeLine) -> Result<(), String> {
         let status = status_of(api_node)?;
         let same_node = |member: &&MemberStatus| member.name == self.name;
@@ -236,7 +236,7 @@ impl Victim {
 fn a_killed_agent_comes_back_and_adopts_its_pods() {
     let dev = cluster_with_web(3);
     let pods = running_pods(&dev, 3).unwrap();
-    let (reported, live_pids) = (container_statuses(&pods), processes(&pods));
+    let (old_statuses, live_pids) = (container_statuses(&pods), processes(&pods));
     assert!(
         live_pids.values().all(|pids| pids.len() == 1),
         "{live_pids:?}"
@@ -274,10 +274,10 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
         let pods = running_pods(&dev, 3).unwrap();
         assert_eq!(
             container_statuses(&pods),
-            reported,
-            "same containers, no restart"
+            old_statuses,
+            "the containers should not have restarted"
         );
-        assert_eq!(processes(&pods), live_pids, "same processes");
+        assert_eq!(processes(&pods), live_pids, "the pids should not change");
     }
     dev.stop();
 }
@@ -362,7 +362,7 @@ fn a_namespace_is_deleted_with_all_that_is_in_it() {
     dev.stop();
 }
 
-/// Writes numbered ConfigMaps, one every 20 ms, to any node that answers, and remembers the acknowledged ones.
+/// Writes a numbered ConfigMap every 20 ms, through any node that answers. Remembers which writes were acknowledged.
 struct Writer {
     clients: Vec<Client>,
     acknowledged: Vec<(String, Instant)>,
@@ -392,7 +392,7 @@ impl Writer {
             .take(self.clients.len())
         {
             let written = client.post(Self::PATH, &object).await;
-            // 409 means that an earlier attempt without an answer succeeded.
+            // 409 means that an earlier attempt succeeded, although its response did not arrive.
             if written.is_ok() || written.is_err_and(|error| error.code() == Some(409)) {
                 self.acknowledged.push((name, Instant::now()));
                 return;
@@ -456,7 +456,7 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
         .iter()
         .filter(|(name, _)| !stored.contains(&**name))
         .collect();
-    assert!(lost.is_empty(), "acknowledged and lost: {lost:?}");
+    assert!(lost.is_empty(), "acknowledged writes were lost: {lost:?}");
     assert!(
         writer.acknowledged.len() > WRITES / 2,
         "only {} acknowledged",
@@ -471,7 +471,7 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
 }
 
 #[test]
-fn a_node_that_stays_silent_loses_its_pods_to_others() {
+fn the_pods_of_a_silent_node_are_replaced_on_other_nodes() {
     let dev = cluster_with_web(3);
     let leader = status_of(&dev.nodes()[0]).unwrap().leader;
     let follower = dev
@@ -479,7 +479,7 @@ fn a_node_that_stays_silent_loses_its_pods_to_others() {
         .into_iter()
         .find(|node| node.name != leader)
         .unwrap();
-    // Suspended, not dead: its connections stay open and its pods keep running, as on a machine that is cut off.
+    // Suspend the node. Its connections stay open and its pods keep running, as in a network partition.
     signal(follower.pid, Signal::STOP);
     let witness = dev.node(&leader);
     let elsewhere = until("its pods run elsewhere", REPLACEMENT_TIMEOUT, || {
@@ -580,6 +580,6 @@ fn bad_input_is_refused_and_disturbs_nothing() {
     );
     let missing = dev.kubectl(&["get", "pod", "nobody"]);
     assert!(String::from_utf8_lossy(&missing.stderr).contains("NotFound"));
-    until("the pods run on", STEP_TIMEOUT, || running_pods(&dev, 3));
+    until("the pods still run", STEP_TIMEOUT, || running_pods(&dev, 3));
     dev.stop();
 }

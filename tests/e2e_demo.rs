@@ -1,4 +1,4 @@
-//! Tests `kagero demo` as a user sees it: its output, its exit, and that nothing stays behind, however it ends.
+//! Tests `kagero demo` as a user sees it: its output and its exit code. The demo must always clean up, even on failure.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -23,7 +23,7 @@ const DEMO_TIMEOUT_SECONDS: &str = "150";
 /// Maximum time to clean up after a signal, with a dozen pods.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A container that the engine was creating is listed within this time.
+/// If Docker is still creating a container, the container appears in Docker's list within this time.
 const LISTING_DELAY: Duration = Duration::from_secs(3);
 
 /// The id of the user `nobody`, who has no privileges.
@@ -45,7 +45,7 @@ impl Fixture {
         }
     }
 
-    /// Runs the program as a non-root user. That user may not be able to read root's directories, so it gets its own.
+    /// Runs the program as a non-root user. That user may be unable to read root's directories, so new ones are made.
     fn without_root() -> Self {
         let [runtime, home] = ["/dev/shm", "/tmp"].map(|parent| {
             let directory = tempfile::tempdir_in(parent).unwrap();
@@ -95,7 +95,7 @@ impl Fixture {
         demo
     }
 
-    /// Number of containers of its nodes.
+    /// The number of Docker containers that belong to this fixture's nodes.
     fn container_count(&self) -> usize {
         let runtime_dir = self.runtime.path().to_str().unwrap().to_owned();
         let scopes = container_scopes();
@@ -122,12 +122,12 @@ fn container_scopes() -> String {
         .unwrap();
     assert!(
         listed.status.success(),
-        "a Docker engine answers: tests/run starts one"
+        "tests/run should have started a Docker engine"
     );
     String::from_utf8(listed.stdout).unwrap()
 }
 
-/// Processes whose parent is this one.
+/// The child processes of `pid`.
 fn children(pid: u32) -> Vec<u32> {
     let path = format!("/proc/{pid}/task/{pid}/children");
     let text = fs::read_to_string(path).unwrap_or_default();
@@ -136,7 +136,7 @@ fn children(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-/// Runs the demo and checks its report, and that no container stays at Docker.
+/// Runs the demo and checks its report. Also checks that no container is left in Docker.
 fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
     let output = fixture
         .demo(&[
@@ -203,7 +203,7 @@ fn demo_runs_on_docker() {
 }
 
 #[test]
-fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
+fn dev_without_root_serves_http_and_dns_and_cleans_up() {
     for (stop_signal, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
         let fixture = Fixture::without_root();
         let files = fixture.home.as_ref().unwrap().path();
@@ -231,7 +231,7 @@ fn a_user_of_docker_gets_pages_and_names_from_dev_and_leaves_nothing() {
             .status();
         assert!(applied.unwrap().success());
         let script = "curl -sSf -m 1 http://localhost/ && busybox nslookup site.default.svc.cluster.local 10.43.0.10";
-        until("the page and its name are there", STEP_TIMEOUT, || {
+        until("HTTP and DNS both work", STEP_TIMEOUT, || {
             let output = Command::new("sh").args(["-c", script]).output().unwrap();
             let is_page = output.status.success() && output.stdout.starts_with(b"site-");
             is_page.then_some(()).ok_or_else(|| format!("{output:?}"))
@@ -310,7 +310,8 @@ fn an_unavailable_image_ends_the_demo_early() {
     fixture.assert_empty();
 }
 
-/// The engine does not list a container while it creates it, so each run ends while some are being created.
+/// Docker does not list a container that it is still creating. So each run stops the demo while containers are being
+/// created.
 #[test]
 fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
     for count in [1, 4, 9, 16] {
@@ -336,7 +337,7 @@ fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
 }
 
 #[test]
-fn the_next_start_removes_what_a_killed_demo_left() {
+fn the_next_start_removes_the_leftovers_of_a_killed_demo() {
     let fixture = Fixture::new();
     let mut killed = fixture.demo_with_containers("6", 4);
     killed.kill().unwrap();
@@ -344,7 +345,7 @@ fn the_next_start_removes_what_a_killed_demo_left() {
     assert_ne!(
         fixture.container_count(),
         0,
-        "a killed demo leaves its containers"
+        "a killed demo should leave its containers behind"
     );
     let next = fixture
         .demo(&["--pods", "1", "--runtime", "process", "--deadline", "20"])

@@ -18,21 +18,21 @@ use tokio::time::{Instant, sleep};
 use dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, block_on, client, is_running, status_of, until};
 use machines::{Machines, free_addresses};
 
-/// The time between notice and termination: the shortest that clouds give.
+/// The time between the notice and the termination. No cloud gives less time than this.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum time of a leadership transfer with a debug build on a busy machine. An election by timeout takes longer.
 const HAND_OVER_MAX: Duration = Duration::from_millis(450);
 /// How often to check for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Starts four nodes, of which three vote, and three web servers; returns the leader's name too.
+/// Starts four nodes (three voters and a learner) and three web servers. Returns the machines and the leader's name.
 fn start_four_nodes() -> (Machines, String) {
-    let listens: [String; 4] = free_addresses();
-    let mut machines = Machines::new(&listens[..3]);
-    for (name, listen) in ["n1", "n2", "n3", "n4"].into_iter().zip(&listens) {
+    let peer_addresses: [String; 4] = free_addresses();
+    let mut machines = Machines::new(&peer_addresses[..3]);
+    for (name, listen) in ["n1", "n2", "n3", "n4"].into_iter().zip(&peer_addresses) {
         machines.start(name, listen, &[]);
     }
-    let leader = until("three vote, one stands by", FORMATION_TIMEOUT, || {
+    let leader = until("3 voters and 1 learner exist", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get("n1").line())?;
         let standby = status.members.iter().filter(|m| m.role == "learner");
         let is_complete = status.members.len() == 4 && standby.count() == 1;
@@ -47,7 +47,7 @@ fn start_four_nodes() -> (Machines, String) {
     (machines, leader)
 }
 
-/// Checks that three pods are ready, and none of them runs on this node.
+/// Checks that exactly three pods are ready on nodes other than `excluded`.
 fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Result<(), String> {
     let pods = machines.list(api_node, &["pods"]);
     let elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != excluded;
@@ -61,7 +61,7 @@ fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Resu
     (count == 3).then_some(()).ok_or_else(missing)
 }
 
-/// A node other than this one.
+/// The name of any node other than `excluded`.
 fn other_node<'a>(machines: &'a Machines, excluded: &str) -> &'a str {
     let mut names = machines.all.iter().map(|machine| machine.name.as_str());
     names.find(|name| *name != excluded).unwrap()
@@ -95,7 +95,7 @@ async fn wait_for_leader(apis: &[String]) -> Timestamp {
     }
 }
 
-/// The API addresses of all nodes except this one.
+/// The API addresses of all nodes except `excluded`.
 fn other_apis(machines: &Machines, excluded: &str) -> Vec<String> {
     let others = machines
         .all
@@ -149,7 +149,7 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
     println!("three others vote {:?} after it", started_at.elapsed());
     assert!(
         started_at.elapsed() < NOTICE_PERIOD,
-        "the eviction outlasted the notice"
+        "the eviction took longer than the notice period"
     );
     let node = machines.kubectl_ok(&api_node, &["get", "node", &victim]);
     assert!(node.contains("SchedulingDisabled"), "{node}");
@@ -222,12 +222,12 @@ spec:
 "#;
 
 #[test]
-fn a_volume_follows_its_pod_from_a_machine_with_notice() {
+fn a_volume_moves_with_its_pod_after_a_termination_notice() {
     let [store, files] = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let url = format!("file://{}", store.path().display());
-    let listens: [String; 3] = free_addresses();
-    let mut machines = Machines::new(&listens);
-    for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&listens) {
+    let peer_addresses: [String; 3] = free_addresses();
+    let mut machines = Machines::new(&peer_addresses);
+    for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&peer_addresses) {
         machines.start(name, listen, &["--snapshots", &url]);
     }
     until("three vote", FORMATION_TIMEOUT, || {

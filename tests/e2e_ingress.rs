@@ -21,12 +21,12 @@ use pebble::{Pebble, REFUSED_HOST};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-/// Time limit for forming a cluster and an order with two challenges. Pebble also rejects a few requests on purpose, to
-/// test clients' retries.
+/// Time limit for forming a cluster and then completing an ACME order with two challenges. Pebble, the ACME test
+/// server, also rejects a few requests on purpose, to test that clients retry.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(120);
 const HOST: &str = "web.example.com";
 
-/// Two nodes with the same ACME server, and Pebble.
+/// Two nodes, and their ACME server Pebble.
 struct Cluster {
     machines: Machines,
     /// The HTTPS address of each node.
@@ -72,7 +72,7 @@ impl Cluster {
         }
     }
 
-    /// Creates an Ingress for a host, whose certificate shall be in the Secret of the same name.
+    /// Creates an Ingress for a host. The Ingress and the Secret for its certificate are both called `name`.
     fn create_ingress(&self, name: &str, host: &str) {
         let backend = json!({"service": {"name": name, "port": {"number": 80}}});
         let tls = json!([{"hosts": [host], "secretName": name}]);
@@ -121,7 +121,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_host_gets_a_certificate_that_clients_trust_and_a_new_one_in_time() {
+fn a_trusted_certificate_is_issued_and_renewed() {
     let cluster = Cluster::start();
     let machines = &cluster.machines;
     cluster.create_ingress("refused", REFUSED_HOST);

@@ -1,8 +1,8 @@
 //! Tests pods, Services and DNS with real requests, on machines that have their own network namespaces. Needs root.
 //!
-//! A check that is named after one of Kubernetes' conformance tests has the same requirements. Many checks share a
-//! cluster, because starting one takes most of the time. Faster tests cover the kernel's rules
-//! (`src/pod_network/tests`) and their content (`src/actors/services`).
+//! Some checks are named after a Kubernetes conformance test; they verify the same behaviour as that test. Many checks
+//! share a cluster, because starting a cluster takes most of the time. Faster tests cover the kernel's rules
+//! (`src/pod_network/tests`) and the content of the rules (`src/actors/services`).
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -37,7 +37,7 @@ use serde_json::{Value, json};
 const NODES: usize = 3;
 const PODS: [&str; NODES] = ["pod-1", "pod-2", "pod-3"];
 
-/// The ranges of all nodes' pods, once all nodes are ready.
+/// Waits until all nodes are ready, and returns the `podCIDRs` of each node.
 fn wait_for_pod_cidrs(lab: &Lab) -> Vec<Value> {
     until("all nodes are ready", FORMATION_TIMEOUT, || {
         let nodes = lab.get(1, "nodes")?;
@@ -125,7 +125,7 @@ fn assert_all_pods_connect(lab: &Lab) {
 }
 
 /// Starts a pod on a machine's own network.
-fn serve_on_host(lab: &Lab) {
+fn start_host_network_pod(lab: &Lab) {
     let command = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
     let host = json!({"hostNetwork": true, "containers": [command]});
     lab.start_pod("host", 1, &json!({}), &host);
@@ -152,19 +152,19 @@ fn pods_reach_each_other(lab: &mut Lab) {
             );
         }
     }
-    serve_on_host(lab);
+    start_host_network_pod(lab);
     assert_all_pods_connect(lab);
 
     lab.kill(3);
     let answer = lab.ask_from("pod-1", &http(&pods[2][0]));
-    assert_eq!(answer.unwrap(), "pod-3", "a pod needs no agent");
-    let registered = lab.get(1, "node n3").unwrap()["metadata"]["annotations"].clone();
+    assert_eq!(answer.unwrap(), "pod-3", "a pod should run without its agent");
+    let old_annotations = lab.get(1, "node n3").unwrap()["metadata"]["annotations"].clone();
     lab.start(3);
     until("n3 is back", FORMATION_TIMEOUT, || {
-        let now = lab.get(1, "node n3")?["metadata"]["annotations"].clone();
-        (now != registered)
+        let annotations = lab.get(1, "node n3")?["metadata"]["annotations"].clone();
+        (annotations != old_annotations)
             .then_some(())
-            .ok_or_else(|| now.to_string())
+            .ok_or_else(|| annotations.to_string())
     });
     assert_eq!(wait_for_pod_cidrs(lab), pod_cidrs);
     let after = lab.get(3, "pod pod-3").unwrap()["status"].clone();
@@ -175,7 +175,7 @@ fn pods_reach_each_other(lab: &mut Lab) {
     assert_eq!(
         lab.dropped_packets(),
         0,
-        "each packet had the address of its machine"
+        "every packet must have its machine's source address"
     );
 }
 
@@ -230,8 +230,8 @@ fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
     events.contains(text).then_some(()).ok_or(events)
 }
 
-/// Waits until each pod has answered. On a busy machine a node may miss heartbeats, and then the other nodes send no
-/// connections to its pods for some time.
+/// Waits until each pod has answered. Waiting is needed because a node on a busy machine may miss heartbeats. The
+/// other nodes then send no connections to that node's pods for some time.
 fn all_answer(lab: &Lab, from: &str, address: &str) {
     await_only_responders(lab, from, address, &PODS);
 }
@@ -267,8 +267,8 @@ fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
             assert_eq!(lab.ask_from("pod-1", &name).unwrap(), pod);
         }
         let hosts = lab.run_in(pod, "cat /etc/hosts").unwrap();
-        let host_addresses = format!("{pod}.peers.default.svc.cluster.local\t{pod}");
-        assert!(hosts.contains(&host_addresses), "{hosts}");
+        let hosts_entry = format!("{pod}.peers.default.svc.cluster.local\t{pod}");
+        assert!(hosts.contains(&hosts_entry), "{hosts}");
     }
 }
 
@@ -334,7 +334,7 @@ fn dns_externalname(lab: &Lab) {
     lab.apply(&[service("alias", alias)]);
     all_answer(lab, "pod-1", "alias");
     let await_record = |kind: &str, expected: &str| {
-        until("the record follows", STEP_TIMEOUT, || {
+        until("the record is updated", STEP_TIMEOUT, || {
             let printed = records(lab, kind, "alias");
             printed.contains(expected).then_some(()).ok_or(printed)
         });
@@ -353,7 +353,7 @@ fn dns_externalname(lab: &Lab) {
 }
 
 fn pod_to_pod_http_and_pod_to_pod_udp_and_node_to_pod_http_and_node_to_pod_udp(lab: &Lab) {
-    serve_on_host(lab);
+    start_host_network_pod(lab);
     assert_all_pods_connect(lab);
 }
 

@@ -1,5 +1,5 @@
-//! Kills a majority of real processes permanently, and tests `kagero recover`: its refusals, its plan, its
-//! confirmation, and the cluster afterwards.
+//! Tests `kagero recover` with real processes, after a majority of the voters was killed permanently. Checks when the
+//! command refuses, the plan that it prints, its confirmation prompt, and the recovered cluster.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -19,7 +19,7 @@ use dev::{
 };
 use machines::{Machines, Proxy, free_addresses, pids_of, processes};
 
-/// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
+/// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -105,7 +105,7 @@ fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
     (output.status.code().unwrap(), output_text)
 }
 
-/// Starts three nodes that all vote, with a ConfigMap `in_front_of` and three web servers.
+/// Starts three nodes that all vote, with a ConfigMap `before` and three web servers.
 fn start_three_voters() -> Machines {
     let seeds: [String; 3] = free_addresses();
     let mut machines = Machines::new(&seeds);
@@ -122,7 +122,7 @@ fn start_three_voters() -> Machines {
     machines
 }
 
-fn refuses_without_proof_of_death(machines: &Machines, api: &str) {
+fn assert_refused_without_proof_of_death(machines: &Machines, api: &str) {
     let refused = await_refusal(machines, api, &["--dry-run"]);
     let expected = "n2 (voter), n3 (voter) do not answer and are not proven dead";
     assert!(refused.contains(expected), "{refused}");
@@ -140,7 +140,7 @@ fn refuses_without_proof_of_death(machines: &Machines, api: &str) {
     assert!(err.contains("--yes"), "{err}");
 }
 
-fn shows_its_plan(machines: &Machines, api: &str) {
+fn assert_plan_is_shown(machines: &Machines, api: &str) {
     let dry_run = ["recover", "--api", api, "--dead", "n2,n3", "--dry-run"];
     let (code, plan, err) = machines.kagero(&dry_run);
     assert_eq!((code, err.as_str()), (0, ""));
@@ -196,7 +196,7 @@ fn recovers_with_an_open_watch(api: &str) {
 }
 
 /// Checks that the old state exists, that writes succeed, and that the recovery is visible to users.
-fn serves_again(machines: &Machines, api: &str) {
+fn assert_cluster_serves_again(machines: &Machines, api: &str) {
     assert_eq!(
         machines.kubectl_ok(
             "n1",
@@ -224,7 +224,7 @@ fn serves_again(machines: &Machines, api: &str) {
 }
 
 #[test]
-fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
+fn an_operator_recovers_the_cluster_after_two_of_three_voters_die() {
     let mut machines = start_three_voters();
     let pods = machines.list("n1", &["pods"]);
     let is_on_n1 = |pod: &&Value| pod["spec"]["nodeName"] == "n1";
@@ -243,11 +243,11 @@ fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
         machines.kill(name, &pods);
     }
     let api = machines.get("n1").api.clone();
-    refuses_without_proof_of_death(&machines, &api);
-    shows_its_plan(&machines, &api);
+    assert_refused_without_proof_of_death(&machines, &api);
+    assert_plan_is_shown(&machines, &api);
     recovers_with_an_open_watch(&api);
 
-    serves_again(&machines, &api);
+    assert_cluster_serves_again(&machines, &api);
     let new_addresses: [String; 2] = free_addresses();
     for (name, listen) in ["n4", "n5"].into_iter().zip(&new_addresses) {
         machines.start(name, listen, &[]);
@@ -257,12 +257,12 @@ fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
     assert_eq!(
         processes(&survivors),
         pids_before,
-        "the survivor's containers were left alone"
+        "the survivor's containers should not have restarted"
     );
     for pod in &survivors {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
         let same = pods.iter().find(|other| uid(other) == uid(pod));
-        let status = &same.expect("the pod keeps its uid")["status"];
+        let status = &same.expect("the pod should keep its uid")["status"];
         assert_eq!(
             status["containerStatuses"],
             pod["status"]["containerStatuses"]
@@ -278,7 +278,7 @@ fn two_of_three_are_killed_for_good_and_an_operator_recovers() {
     await_running_pods(&machines, "n4", 0);
 }
 
-/// Checks that the same pod runs again according to the API, and that an Event explains it.
+/// Waits until the API shows the orphaned pod as running with its old uid, and an Event reports the adoption.
 fn await_adoption(machines: &Machines, orphan: &Value) {
     let adopted = until("the pod is adopted", STEP_TIMEOUT, || {
         let pod = machines.kubectl("n1", &["get", "pod", "orphan", "-o", "json"]);
@@ -340,13 +340,13 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
         "{gone:?}"
     );
     await_adoption(&machines, &orphan);
-    // A node starts a new pod only after it has handled its existing ones. So anything that it wanted to kill is dead
-    // by now.
+    // A node starts a new pod only after it has handled its existing pods. So once `next` runs, the node has already
+    // killed every pod that it was going to kill.
     run_pod_on(&machines, "n1", "next", "n4");
     assert_eq!(
         [pids_of(&before), pids_of(&orphan)],
         pids_before,
-        "nothing was killed"
+        "no pod should have been killed"
     );
     machines.kubectl_ok(
         "n1",

@@ -14,7 +14,7 @@ use kagero::env::network::Network;
 use kagero::env::tcp::Tcp;
 use kagero_images::{Blobs, Digest};
 
-/// A node's process, which ends when this is dropped.
+/// A node's process. Dropping this value kills the process.
 struct Node {
     child: Child,
     peer: String,
@@ -129,7 +129,7 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
     );
     let pushed = other.push(files).unwrap();
     let copies = Blobs(files.join("voter/registry")).list();
-    assert_eq!(copies.len(), 3, "manifest, configuration and layer");
+    assert_eq!(copies.len(), 3, "expected a manifest, a config and a layer");
     worker.pull(files, ":1").unwrap();
     other.push(files).unwrap();
     drop(other);
@@ -156,7 +156,7 @@ fn an_image_is_pulled_on_other_nodes_and_survives_the_node_that_it_was_pushed_to
 }
 
 #[test]
-fn only_root_pushes_and_only_complete_images_get_a_name() {
+fn only_root_may_push_and_only_complete_images_are_tagged() {
     let files = tempfile::tempdir().unwrap();
     let files = files.path();
     let node = Node::start(files, "n1", "--init");

@@ -1,5 +1,5 @@
-//! Kills all processes of a cluster at once, and tests that it comes back from a folder of snapshots and a folder of
-//! manifests.
+//! Kills all processes of a cluster at once. The cluster must then be restored from a folder of snapshots and a folder
+//! of manifests.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -23,7 +23,7 @@ use dev::{FORMATION_TIMEOUT, KAGERO, block_on, client, is_running, status_of, un
 use machines::{Machines, free_addresses, processes};
 use vms::Vms;
 
-/// The pods of a lost node must run elsewhere within this time: 15 s of silence, then a start.
+/// The pods of a lost node must run elsewhere within this time. It takes 15 s to detect the loss; then new pods start.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A change must be in a snapshot within this time: the interval is 1 s, and a busy machine takes longer.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -128,7 +128,7 @@ impl Cluster {
     }
 }
 
-/// The newest snapshot below a folder. A snapshot that is still being written has another name.
+/// The newest snapshot below a folder. Unfinished snapshots are skipped, because their names do not end in `.kagero`.
 fn newest_snapshot(folder: &Path) -> Option<(PathBuf, Header)> {
     let mut snapshots = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -173,8 +173,8 @@ fn await_manifests_applied(cluster: &Cluster) {
     });
 }
 
-/// Kills and restarts every process; the pods must be the same ones. Returns their current state.
-fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value> {
+/// Kills and restarts every node, and asserts that the pods were not replaced. Returns the pods' current state.
+fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value> {
     let pids_before = processes(pods);
     assert!(
         pids_before.values().all(|pids| pids.len() == 1),
@@ -187,12 +187,12 @@ fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value>
     assert_eq!(
         processes(pods),
         pids_before,
-        "the containers were left alone"
+        "the containers should not have restarted"
     );
     for pod in pods {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
         let same = after.iter().find(|other| uid(other) == uid(pod));
-        let status = &same.expect("the pod keeps its uid")["status"];
+        let status = &same.expect("the pod should keep its uid")["status"];
         assert_eq!(
             status["containerStatuses"],
             pod["status"]["containerStatuses"]
@@ -205,7 +205,7 @@ fn comes_back_with_its_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value>
 }
 
 /// Checks that the restore is visible in the cluster and outside of it.
-fn reports_the_restore(cluster: &Cluster) {
+fn assert_restore_is_reported(cluster: &Cluster) {
     let record = ["get", "-n", "kube-system", "configmap", "kagero-restore-1"];
     cluster.machines.kubectl_ok("n3", &record);
     let status_text = cluster.status();
@@ -232,11 +232,11 @@ fn reports_the_restore(cluster: &Cluster) {
     assert_eq!(
         metrics.iter().filter(|text| has_snapshot(text)).count(),
         1,
-        "only the leader reports a fresh snapshot"
+        "only the leader should report a fresh snapshot"
     );
 }
 
-/// Kills everything again, including the pods, and damages the newest snapshot: the cluster must use the one before it.
+/// Kills all nodes and pods, and damages the newest snapshot. The cluster must be restored from the previous snapshot.
 fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
     create_config_map(cluster, "again");
     let older = cluster.wait_for_snapshot();
@@ -269,7 +269,7 @@ fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
 }
 
 #[test]
-fn all_are_killed_and_the_cluster_comes_back_with_its_pods() {
+fn the_cluster_is_restored_with_its_pods_after_all_nodes_are_killed() {
     let mut cluster = Cluster::start();
     cluster.await_voters();
     await_manifests_applied(&cluster);
@@ -279,8 +279,8 @@ fn all_are_killed_and_the_cluster_comes_back_with_its_pods() {
     let pods = cluster.await_running_pods();
     create_config_map(&cluster, "before");
     cluster.wait_for_snapshot();
-    let pods = comes_back_with_its_pods(&mut cluster, &pods);
-    reports_the_restore(&cluster);
+    let pods = assert_restore_keeps_pods(&mut cluster, &pods);
+    assert_restore_is_reported(&cluster);
     skips_a_damaged_snapshot(&mut cluster, &pods);
     cluster
         .machines
@@ -359,7 +359,7 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
         let refused = vms.run_as_operator(&foreign_kubeconfig, "kubectl", &["get", "nodes"]);
         assert!(!refused.status.success(), "{refused:?}");
         if round == 0 {
-            one_machine_comes_back_empty(&mut vms, &kubeconfig, &secret);
+            assert_empty_machine_gets_state(&mut vms, &kubeconfig, &secret);
         }
         a_worker_joins_and_is_revoked(&mut vms, &kubeconfig, &secret);
         if round == 1 {
@@ -377,7 +377,7 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
 }
 
 /// A machine that restarts with only the secret serves the data that was written before.
-fn one_machine_comes_back_empty(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
+fn assert_empty_machine_gets_state(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let created = vms.run_as_operator(kubeconfig, "kubectl", &["create", "namespace", "before"]);
     assert!(created.status.success(), "{created:?}");
     vms.replace_last(secret);
@@ -421,7 +421,8 @@ fn the_secret_is_replaced(
     assert_eq!(fs::read_to_string(secret).unwrap().lines().count(), 1);
 }
 
-/// A machine without the secret runs a pod, also after all other machines were lost, until it is revoked.
+/// A worker joins with a token instead of the secret, runs a pod, and is then revoked. This must also work after all
+/// other machines were lost.
 fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let token = vms.file("token");
     let (secret, server) = (

@@ -1,5 +1,5 @@
-//! Tests long-lived connections to a cluster. Kubectl's exec, cp, logs and port-forward reach a pod through a node that
-//! does not run it, and an operator program keeps working when the leader is lost.
+//! Tests long-lived connections to a cluster. Kubectl's exec, cp, logs and port-forward must reach a pod through the
+//! API of another node. An operator program must keep working when the leader is lost.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -29,7 +29,7 @@ spec:
     command: [sh, -c, "echo one; echo two; exec busybox httpd -f -p 127.0.0.1:PORT -h /etc"]
 "#;
 
-/// The cluster with its pod, and the context of a node that does not run it.
+/// Starts a cluster with one pod. Also returns the kubectl context of the node that does not run the pod.
 fn cluster_with_pod(port: &str) -> (Dev, String) {
     let dev = Dev::start(2, "process");
     dev.kubectl_ok(&["apply", "-f", &dev.manifest(&POD.replace("PORT", port))]);
@@ -179,8 +179,8 @@ impl Drop for ChildGuard {
     }
 }
 
-/// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost
-/// one.
+/// The example operator in `deploy/examples` defines a custom resource. The operator connects to the first node, which
+/// may be the leader that this test kills.
 #[test]
 fn an_operator_survives_the_loss_of_the_leader() {
     /// The pods of a lost node are replaced after 15 s of silence.

@@ -200,7 +200,7 @@ fn prometheus_can_parse_every_expression() {
         .args(["check", "rules"])
         .arg(&file)
         .output();
-    let output = output.expect("promtool is here: tests/run installs it");
+    let output = output.expect("tests/run should have installed promtool");
     assert!(
         output.status.success(),
         "{}",
@@ -286,7 +286,7 @@ impl Prometheus {
             .arg(format!("--web.listen-address={address}"))
             .stderr(Stdio::null())
             .spawn()
-            .expect("prometheus is here: tests/run installs it");
+            .expect("tests/run should have installed prometheus");
         Self {
             child,
             address,
@@ -356,6 +356,6 @@ fn every_panel_shows_data_of_a_live_cluster() {
         }
     });
     let series_count = prometheus.count_series("kagero_raft_term").unwrap();
-    assert_eq!(series_count, nodes.len(), "one series per node");
+    assert_eq!(series_count, nodes.len(), "each node should have a series");
     dev.stop();
 }

@@ -111,7 +111,7 @@ async fn bodies_may_be_yaml_or_lack_type_and_kind() {
 }
 
 #[actix_web::test]
-async fn a_duplicate_key_is_refused_warned_of_or_ignored() {
+async fn field_validation_decides_how_a_duplicate_key_is_handled() {
     let (_backend, api) = start().await;
     let create = |name: &str, validation: &str| {
         let body = format!(r#"{{"metadata":{{"name":"{name}"}},"data":{{"k":"1","k":"2"}}}}"#);
@@ -196,7 +196,7 @@ async fn errors_are_status_objects() {
 }
 
 #[actix_web::test]
-async fn unsupported_resources_are_named() {
+async fn a_404_names_the_unsupported_resource() {
     let (_backend, api) = start().await;
     let unserved = [
         ("/nowhere", "/nowhere"),
@@ -283,7 +283,7 @@ async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) 
         .unwrap();
 }
 
-/// Once, about 256 clients that followed idle logs kept all other clients from reading any log.
+/// Regression test: about 256 clients that followed idle logs used to block all other clients from reading any log.
 #[actix_web::test]
 async fn followers_of_an_idle_log_do_not_block_new_readers() {
     let (backend, api) = start().await;
@@ -487,7 +487,7 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
 }
 
 /// Writes, changes, watches and deletes an object by all verbs that clients use.
-async fn all_verbs_work(collection: &str, object: Value, has_status: bool) {
+async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool) {
     let (_backend, api) = start().await;
     let merge = "application/merge-patch+json";
     let created = post(&api, collection, &object).await;
@@ -547,11 +547,11 @@ async fn ingress_api() {
     let rule = json!({"host": "a.example.com", "http": {"paths": [path]}});
     let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": [rule]}});
     let collection = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
-    all_verbs_work(collection, ingress, true).await;
+    assert_all_verbs_work(collection, ingress, true).await;
 }
 
 #[actix_web::test]
 async fn ingressclass_api() {
     let class = json!({"metadata": {"name": "mine"}, "spec": {"controller": "example.com/mine"}});
-    all_verbs_work("/apis/networking.k8s.io/v1/ingressclasses", class, false).await;
+    assert_all_verbs_work("/apis/networking.k8s.io/v1/ingressclasses", class, false).await;
 }

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::{MERGE, assert_created};
 use crate::support::client::{Api, Lines, event, get, names, patch, post, send, start};
 
-const DEVICES: &str = "/apis/resource.k8s.io/v1";
-const FLOWS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
+const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
+const FLOW_CONTROL_API: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
 
-/// Asserts that discovery lists the kind, with `/status` if it has one.
+/// Asserts that discovery lists the kind, and that it lists the `/status` subresource only if `has_status` is true.
 async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
     let (group, plural) = (uri.split("/namespaces/").next(), uri.rsplit('/').next());
     let (mut group, plural) = (group.unwrap(), plural.unwrap());
@@ -20,9 +20,9 @@ async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
     }
     let resources = get(api, group).await.json();
     let resources = resources["resources"].as_array().unwrap().clone();
-    let has = |name: &str| resources.iter().any(|resource| resource["name"] == name);
-    assert!(has(plural));
-    assert_eq!(has(&format!("{plural}/status")), has_status, "{plural}");
+    let has_resource = |name: &str| resources.iter().any(|resource| resource["name"] == name);
+    assert!(has_resource(plural));
+    assert_eq!(has_resource(&format!("{plural}/status")), has_status, "{plural}");
 }
 
 /// Changes an object in every supported way, and then its status. A watch must see each step.
@@ -128,18 +128,18 @@ macro_rules! kinds {
 }
 
 kinds! {
-    deviceclass_crud: format!("{DEVICES}/deviceclasses"), {"spec": {"selectors": [{"cel": {"expression": "true"}}]}}, null;
-    devicetaintrule_crud: format!("{DEVICES}/devicetaintrules"),
+    deviceclass_crud: format!("{RESOURCE_API}/deviceclasses"), {"spec": {"selectors": [{"cel": {"expression": "true"}}]}}, null;
+    devicetaintrule_crud: format!("{RESOURCE_API}/devicetaintrules"),
         {"spec": {"deviceSelector": {"driver": "d.example.com"}, "taint": {"key": "k", "effect": "NoSchedule"}}},
         {"conditions": [condition("EvictionInProgress")]};
-    resourceclaimtemplate_crud: format!("{DEVICES}/namespaces/default/resourceclaimtemplates"),
+    resourceclaimtemplate_crud: format!("{RESOURCE_API}/namespaces/default/resourceclaimtemplates"),
         {"spec": {"spec": {"devices": {"requests": [{"name": "r", "exactly": {"deviceClassName": "gpu"}}]}}}}, null;
-    resourceslice_crud: format!("{DEVICES}/resourceslices"),
+    resourceslice_crud: format!("{RESOURCE_API}/resourceslices"),
         {"spec": {"driver": "d.example.com", "nodeName": "n", "pool": {"name": "p", "generation": 1, "resourceSliceCount": 1}}}, null;
-    flowschema_api: format!("{FLOWS}/flowschemas"),
+    flowschema_api: format!("{FLOW_CONTROL_API}/flowschemas"),
         {"spec": {"matchingPrecedence": 9000, "priorityLevelConfiguration": {"name": "global-default"}}},
         {"conditions": [condition("Dangling")]};
-    prioritylevel_api: format!("{FLOWS}/prioritylevelconfigurations"),
+    prioritylevel_api: format!("{FLOW_CONTROL_API}/prioritylevelconfigurations"),
         {"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": 2, "limitResponse": {"type": "Reject"}}}},
         {"conditions": [condition("Odd")]};
     storageversionmigration_crud: "/apis/storagemigration.k8s.io/v1/storageversionmigrations",
@@ -160,7 +160,7 @@ kinds! {
 /// The devices of a claim are part of its status.
 #[actix::test]
 async fn resourceclaim_crud() {
-    let uri = format!("{DEVICES}/namespaces/default/resourceclaims");
+    let uri = format!("{RESOURCE_API}/namespaces/default/resourceclaims");
     let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu"}});
     let claim = json!({"spec": {"devices": {"requests": [request]}}});
     let (_backend, api) = start().await;
@@ -210,7 +210,7 @@ fn event_named(name: &str) -> Value {
     })
 }
 
-/// Like Kubernetes' test, this patches and updates the Event's series; the note cannot be changed.
+/// Like Kubernetes' test, this test patches and updates the `series` of an Event. The `note` cannot be changed.
 #[actix::test]
 async fn events_v1_lifecycle() {
     let (_backend, api) = start().await;
@@ -297,7 +297,7 @@ async fn discovery_group_resources() {
     }
 }
 
-const CLASSES: &str = "/apis/node.k8s.io/v1/runtimeclasses";
+const RUNTIME_CLASSES: &str = "/apis/node.k8s.io/v1/runtimeclasses";
 
 fn pod(name: &str, class: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {"runtimeClassName": class, "containers": [{"name": "c", "image": "i"}]}})
@@ -320,13 +320,13 @@ async fn runtimeclass_missing_and_runtimeclass_deleted() {
     assert_created(
         &post(
             &api,
-            CLASSES,
+            RUNTIME_CLASSES,
             &json!({"metadata": {"name": "gone"}, "handler": "runc"}),
         )
         .await,
     );
     assert_created(&post(&api, super::PODS, &pod("a", "gone")).await);
-    let class = format!("{CLASSES}/gone");
+    let class = format!("{RUNTIME_CLASSES}/gone");
     assert_eq!(
         send(&api, TestRequest::delete().uri(&class)).await.code,
         200
@@ -349,7 +349,7 @@ async fn csr_api() {
     assert_eq!(created.json()["spec"]["username"], "system:admin");
     let condition =
         |kind: &str| json!({"type": kind, "status": "True", "reason": "E2E", "message": "m"});
-    let types = |object: &Value| -> Vec<String> {
+    let condition_types = |object: &Value| -> Vec<String> {
         let conditions = object["status"]["conditions"]
             .as_array()
             .into_iter()
@@ -376,7 +376,7 @@ async fn csr_api() {
     let updated = send(&api, TestRequest::put().uri(&approval).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     let current = get(&api, &status).await.json();
-    assert_eq!(types(&current), ["Checked", "Approved"]);
+    assert_eq!(condition_types(&current), ["Checked", "Approved"]);
     assert!(current["status"]["certificate"].is_null());
     assert!(current["status"]["conditions"][1]["lastUpdateTime"].is_string());
 
@@ -388,7 +388,7 @@ async fn csr_api() {
     let mut stored = get(&api, &status).await.json();
     assert_eq!(stored["status"]["certificate"], json!(certificate));
     assert_eq!(
-        types(&stored),
+        condition_types(&stored),
         ["Approved"],
         "`/status` must not change the approval"
     );
@@ -397,7 +397,7 @@ async fn csr_api() {
         .unwrap()
         .push(condition("Updated"));
     let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
-    assert_eq!(types(&updated.json()), ["Approved", "Updated"]);
+    assert_eq!(condition_types(&updated.json()), ["Approved", "Updated"]);
     let clear_approval = json!({"status": {"conditions": []}});
     patch(&api, &approval, MERGE, &clear_approval)
         .await

@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::kubectl::{Kubectl, programs};
 
-/// Creates a ReplicationController, and two pods as its controller would create them.
-async fn with_pods(program: &Path) -> Kubectl {
+/// Creates a ReplicationController and its two pods. The pods are created here, because no controller runs.
+async fn kubectl_with_pods(program: &Path) -> Kubectl {
     let kubectl = Kubectl::new(program).await;
     let spec = json!({"containers": [{"name": "store", "image": "store:1", "ports": [{"containerPort": 6379}]}]});
     let labels = json!({"app": "store"});
@@ -54,7 +54,7 @@ async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
 #[actix::test]
 async fn kubectl_describe() {
     for program in programs() {
-        let kubectl = with_pods(&program).await;
+        let kubectl = kubectl_with_pods(&program).await;
         kubectl.run("expose rc store --port=80").await.succeeds();
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
         kubectl.apply(&node).await.succeeds();
@@ -129,7 +129,7 @@ async fn kubectl_diff() {
 #[actix::test]
 async fn kubectl_expose() {
     for program in programs() {
-        let kubectl = with_pods(&program).await;
+        let kubectl = kubectl_with_pods(&program).await;
         for command in [
             "expose rc store --name=one --port=1234 --target-port=6379",
             "expose service one --name=two --port=2345 --target-port=6379",
@@ -148,7 +148,7 @@ async fn kubectl_expose() {
 #[actix::test]
 async fn kubectl_label_and_kubectl_patch() {
     for program in programs() {
-        let kubectl = with_pods(&program).await;
+        let kubectl = kubectl_with_pods(&program).await;
         kubectl
             .run("label pods store-a mark=yes")
             .await

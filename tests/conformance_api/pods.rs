@@ -140,12 +140,12 @@ async fn pod_lifecycle_status_and_pod_status_patch() {
         let event_type = event["type"].as_str().unwrap().to_owned();
         events.push((event_type, event["object"]["status"]["phase"].clone()));
     }
-    let kinds: Vec<&str> = events
+    let event_types: Vec<&str> = events
         .iter()
         .map(|(event_type, _)| event_type.as_str())
         .collect();
     assert_eq!(
-        kinds,
+        event_types,
         [
             "ADDED", "MODIFIED", "MODIFIED", "MODIFIED", "MODIFIED", "DELETED"
         ]

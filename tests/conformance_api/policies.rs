@@ -22,7 +22,7 @@ fn deployment(name: &str, replicas: u32) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-/// Creates a policy and a binding for the namespaces with a certain label, and puts that label on `default`.
+/// Creates a policy, and binds it to namespaces with the label `bound=yes`. Adds that label to the namespace `default`.
 async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
     spec["matchConstraints"] = deployment_rules();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});

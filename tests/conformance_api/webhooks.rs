@@ -80,10 +80,10 @@ async fn webhook_deny_pod_configmap() {
     assert_created(&post(&api, "/api/v1/namespaces", &exempt_namespace).await);
     assert_created(&post(&api, "/api/v1/namespaces/free/configmaps", &disallowed).await);
 
-    let mut hung = pod_hook.clone();
-    hung["clientConfig"] = hooks.at("/hang");
-    hung["timeoutSeconds"] = json!(1);
-    configure(&api, VALIDATING, "hung", json!([hung])).await;
+    let mut hanging_hook = pod_hook.clone();
+    hanging_hook["clientConfig"] = hooks.at("/hang");
+    hanging_hook["timeoutSeconds"] = json!(1);
+    configure(&api, VALIDATING, "hung", json!([hanging_hook])).await;
     pod["metadata"]["name"] = json!("q");
     let response = post(&api, PODS, &pod).await;
     assert_eq!(response.code, 500);
@@ -196,8 +196,8 @@ async fn webhook_fail_closed() {
 #[actix::test]
 async fn webhook_mutation_order() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    // Configurations are ordered by name, so the webhook of stage 2 is called first. It is called again after the
-    // webhook of stage 1 has changed the object.
+    // Configurations are ordered by name, so the stage 2 webhook (in `a`) is called first. The stage 1 webhook (in `b`)
+    // then changes the object, so the stage 2 webhook is called again.
     let mut second = config_map_hook(hooks.at("/stage-2"));
     second["reinvocationPolicy"] = json!("IfNeeded");
     configure(&api, MUTATING, "a", json!([second])).await;
@@ -371,9 +371,9 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
         assert!(response.code == 403 || is_altered, "{}", response.text());
         assert_eq!(delete(&api, &selected(uri)).await.code, 200);
         delete(&api, &format!("{MAPS}/m")).await;
-        let unhooked = post(&api, MAPS, &object).await;
-        assert_created(&unhooked);
-        assert_eq!(unhooked.json()["data"], object["data"]);
+        let without_hook = post(&api, MAPS, &object).await;
+        assert_created(&without_hook);
+        assert_eq!(without_hook.json()["data"], object["data"]);
         delete(&api, &format!("{MAPS}/m")).await;
     }
 }
@@ -395,9 +395,9 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
         )
         .await;
         assert_eq!(updated.code, 200, "{}", updated.text());
-        let unhooked = post(&api, MAPS, &object).await;
-        assert_created(&unhooked);
-        assert_eq!(unhooked.json()["data"], object["data"]);
+        let without_hook = post(&api, MAPS, &object).await;
+        assert_created(&without_hook);
+        assert_eq!(without_hook.json()["data"], object["data"]);
         delete(&api, &format!("{MAPS}/m")).await;
         let restore_create = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
         let patched = patch(
@@ -419,7 +419,7 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
 #[actix::test]
 async fn webhook_timeout_policy() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let mut configured = Vec::new();
+    let mut slow_hooks = Vec::new();
     for (name, seconds, policy) in [
         ("fail", 1, "Fail"),
         ("ignore", 1, "Ignore"),
@@ -430,9 +430,9 @@ async fn webhook_timeout_policy() {
         slow["timeoutSeconds"] = json!(seconds);
         slow["failurePolicy"] = json!(policy);
         slow["objectSelector"] = json!({"matchLabels": {"for": name}});
-        configured.push(slow);
+        slow_hooks.push(slow);
     }
-    configure(&api, VALIDATING, "slow", configured.into()).await;
+    configure(&api, VALIDATING, "slow", slow_hooks.into()).await;
     let write = async |name: &str| {
         let metadata = json!({"name": name, "labels": {"for": name}});
         post(&api, MAPS, &json!({"metadata": metadata})).await.code

@@ -35,7 +35,7 @@ use crate::with_cluster;
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
 const BUNDLES: &str = "/apis/certificates.k8s.io/v1/clustertrustbundles";
 const SIGNER: &str = "example.com/pods";
-/// The annotation with which a pod asks this signer for the path of its SPIFFE URI.
+/// The annotation in which a pod tells the signer which path the pod's SPIFFE URI should have.
 const PATH_ANNOTATION: &str = "example.com/spiffe-path";
 /// A script that prints the files, each followed by a separator line.
 const PRINT_FILES: &str = "cd /v; for file in bundle key chain roots; do cat $file; echo @; done";
@@ -44,7 +44,7 @@ const PRINT_FILES: &str = "cd /v; for file in bundle key chain roots; do cat $fi
 struct RequestKey(Vec<u8>, &'static SignatureAlgorithm);
 
 impl RequestKey {
-    /// Extracts the key. It is the first bit string, and its length determines its type.
+    /// Extracts the key, which is the first DER bit string in the request. The key's length tells its algorithm.
     fn of(stub: &[u8]) -> Self {
         let found = stub.windows(3).enumerate().find_map(|(at, head)| {
             let algorithm = match head {
@@ -94,7 +94,7 @@ impl Signer {
         }
     }
 
-    /// Answers a request; returns it with its new status.
+    /// Issues the certificate for a PodCertificateRequest. Returns the request with its new status.
     async fn sign(&self, api: &impl Api, request: &Value) -> Value {
         let spec = &request["spec"];
         let stub: ByteString = serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
@@ -156,7 +156,7 @@ impl Files {
         builder.build().unwrap()
     }
 
-    /// Asserts that the certificate is valid for exactly `seconds`, starting at `from`.
+    /// Asserts that the certificate is valid for exactly `seconds`, starting at `not_before`.
     fn assert_lifetime(&self, not_before: u64, seconds: u64) {
         let is_valid = |seconds| {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
@@ -179,7 +179,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 
-/// The SPIFFE URI in a certificate. The byte before it is its length.
+/// The SPIFFE URI in a certificate. The byte before the URI holds the URI's length.
 fn spiffe_uri(certificate: &[u8]) -> &str {
     let at = certificate
         .windows(9)
@@ -196,7 +196,7 @@ fn volume(overrides: &Value) -> Value {
     json!({"projected": {"sources": [{"podCertificate": source}, {"clusterTrustBundle": trusted}]}})
 }
 
-/// Runs a pod whose source has these fields besides the usual ones.
+/// Runs a pod with a `podCertificate` volume and returns the volume's files. `overrides` is merged into the source.
 async fn run_pod_and_read_files<A: Api>(
     cluster: &Cluster<'_, A>,
     signer: &Signer,
@@ -223,10 +223,10 @@ async fn run_pod_and_read_files<A: Api>(
     assert!(renewal.on_answered(Some(Verdict::of(&answered)), 0, Timestamp::UNIX_EPOCH));
 
     let mut assignment = cluster.assignment(&pod).await;
-    let found = assignment.secrets[TOKENS].pairs();
-    let found = found.map(|pair| (pair.key.to_owned(), ByteString(pair.value.to_vec())));
+    let token_data = assignment.secrets[TOKENS].pairs();
+    let token_data = token_data.map(|pair| (pair.key.to_owned(), ByteString(pair.value.to_vec())));
     let secret = Secret {
-        data: Some(found.chain(renewal.data()).collect()),
+        data: Some(token_data.chain(renewal.data()).collect()),
         ..Secret::default()
     };
     assignment
@@ -305,7 +305,7 @@ async fn podcertificate_set_life() {
     });
 }
 
-/// Asserts that a pod may ask for `limit` seconds, but not for `beyond`.
+/// Asserts that the API accepts `limit` as `maxExpirationSeconds`, and refuses `beyond`.
 async fn assert_limit(limit: u64, beyond: u64, rule: &str) {
     let (_backend, api) = start().await;
     let pod = |seconds: u64| {

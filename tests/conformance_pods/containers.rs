@@ -19,7 +19,7 @@ fn script(script: &str, overrides: &Value) -> Value {
 
 /// Generates one test for each row. A row has the container, the rest of the pod's spec, and the expected output. The
 /// ConfigMap `m` and the Secret `s` exist.
-macro_rules! prints {
+macro_rules! output_tests {
     ($($row:ident: $container:expr, $spec:tt => $printed:expr;)*) => {$(
         #[actix::test]
         async fn $row() {
@@ -31,7 +31,7 @@ macro_rules! prints {
     )*};
 }
 
-prints! {
+output_tests! {
     container_image_defaults: json!({}), {} => "the image's command\n";
     container_args: json!({"args": ["echo", "other", "arguments"]}), {} => "other arguments\n";
     container_command: json!({"command": [BUSYBOX, "echo"]}), {} => "\n";
@@ -69,7 +69,7 @@ prints! {
     subpathexpr: script("ls /whole", &sub_path_mounts("foo", "$(POD_NAME)")), {"volumes": [{"name": "v", "emptyDir": {}}]} => "foo\n";
 }
 
-/// A script that prints all variables. It reads them from `/proc`, because the shell drops names that contain dots.
+/// A script that prints all variables. It reads `/proc`, because the shell drops variables with a dot in their name.
 const PRINT_ENV: &str = "tr '\\0' ' ' </proc/self/environ; true";
 
 /// The output of [`PRINT_ENV`] if each key is imported with three prefixes, sorted by name.
@@ -151,8 +151,8 @@ async fn subpathexpr_absolute_and_subpathexpr_backticks() {
     });
 }
 
-/// The container cannot start while the annotation for its path is missing. It starts once the annotation exists, and
-/// then keeps its path.
+/// The container's `subPathExpr` refers to an annotation. The container cannot start until the annotation exists. A
+/// later change of the annotation does not change the mounted path.
 #[actix::test]
 async fn subpathexpr_repaired_and_subpathexpr_write() {
     with_cluster!(cluster => {
@@ -207,7 +207,7 @@ async fn managed_etc_hosts() {
 }
 
 /// Generates one test for each row: a script, more container fields, the exit code, and the termination message.
-macro_rules! messages {
+macro_rules! termination_message_tests {
     ($($row:ident: $script:literal $container:tt, $code:literal => $message:literal;)*) => {$(
         #[actix::test]
         async fn $row() {
@@ -219,7 +219,7 @@ macro_rules! messages {
     )*};
 }
 
-messages! {
+termination_message_tests! {
     termination_message_log_success: "printf DONE" {"terminationMessagePolicy": "FallbackToLogsOnError"}, 0 => "";
     termination_message_log_failure: "printf DONE; exit 1" {"terminationMessagePolicy": "FallbackToLogsOnError"}, 1 => "DONE";
     termination_message_file: "printf OK > /dev/termination-log; echo DONE" {"terminationMessagePolicy": "FallbackToLogsOnError"}, 0 => "OK";

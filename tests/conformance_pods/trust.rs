@@ -15,7 +15,7 @@ const SIGNER: &str = "example.com/s";
 /// Prints each file's name and the number of certificates in it.
 const PRINT_COUNTS: &str = "cd /v; for file in *; do echo $file $(grep -c BEGIN $file); done";
 
-/// A text that the API accepts as a CA certificate. Each number gives a different one.
+/// A PEM text that the API accepts as a CA certificate. Each `number` gives a different certificate.
 fn authority(number: u8) -> String {
     let der = [
         0x30, 17, 0x02, 1, number, 0x06, 3, 0x55, 0x1d, 0x13, 1, 1, 0xff, 4, 5, 0x30, 3, 1, 1, 0xff,
@@ -48,7 +48,7 @@ fn projected(sources: &[Value]) -> Value {
     json!({"projected": {"sources": sources.collect::<Value>()}})
 }
 
-fn by_signer(path: &str, selector: Value) -> Value {
+fn source_by_signer(path: &str, selector: Value) -> Value {
     json!({"path": path, "signerName": SIGNER, "labelSelector": selector, "optional": true})
 }
 
@@ -60,7 +60,7 @@ async fn trustbundle_mount_one_and_trustbundle_mount_several() {
         let sources = [
             json!({"path": "named", "name": "one"}),
             json!({"path": "missing", "name": "gone", "optional": true}),
-            by_signer("live", live),
+            source_by_signer("live", live),
         ];
         let printed = cluster.script_output(projected(&sources), &format!("{PRINT_COUNTS}; cat named"), json!({})).await;
         assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", authority(1)));
@@ -73,10 +73,10 @@ async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
         let sources = [
-            by_signer("all", json!({})),
-            by_signer("labels", json!({"matchLabels": {"is": "old"}})),
-            by_signer("nil", Value::Null),
-            by_signer("no-match", json!({"matchLabels": {"is": "new"}})),
+            source_by_signer("all", json!({})),
+            source_by_signer("labels", json!({"matchLabels": {"is": "old"}})),
+            source_by_signer("nil", Value::Null),
+            source_by_signer("no-match", json!({"matchLabels": {"is": "new"}})),
         ];
         let printed = cluster.script_output(projected(&sources), PRINT_COUNTS, json!({})).await;
         assert_eq!(printed, "all 3\nlabels 1\nnil 0\nno-match 0\n");
@@ -87,7 +87,7 @@ async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no
 async fn trustbundle_missing_blocks_and_trustbundle_no_match_blocks() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
-        let mut no_match = by_signer("p", json!({"matchLabels": {"is": "new"}}));
+        let mut no_match = source_by_signer("p", json!({"matchLabels": {"is": "new"}}));
         no_match["optional"] = json!(false);
         for (name, source, missing) in [
             ("a", json!({"path": "p", "name": "gone"}), "gone"),
@@ -130,7 +130,7 @@ async fn trustbundle_mount_many() {
         let mut sources: Vec<Value> = (0..BUNDLE_COUNT)
             .map(|number| json!({"path": format!("{number}"), "name": format!("b{number}")}))
             .collect();
-        sources.push(by_signer("merged", json!({})));
+        sources.push(source_by_signer("merged", json!({})));
         let script = "cd /v; ls | wc -l; cat [0-9]* | grep -c BEGIN; grep -c BEGIN merged";
         let pod = cluster.create_pod("q", projected(&sources), script, json!({})).await;
         let ids = cluster.run(&pod).await;

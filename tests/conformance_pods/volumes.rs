@@ -17,7 +17,7 @@ fn print_file_script(file: &str) -> String {
     format!("stat -Lc %a /v/{file}; cat /v/{file}")
 }
 
-/// A volume with this single source, projected or not.
+/// A volume with a single source. If `kind` begins with `projected-`, the volume is a projected volume.
 fn source(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
     let Some(kind) = kind.strip_prefix("projected-") else {
         let mut volume = json!({ kind: source });
@@ -103,7 +103,7 @@ async fn assert_pod_field(
         item["path"] = json!("file");
         let volume = source(kind, json!({"items": [item]}), mode);
         let pod = cluster.create_pod("p", volume, &print_file_script("file"), json!({})).await;
-        // The merge above cannot reach into a list.
+        // `create_pod` merges extra fields into the pod, but a merge cannot change one item of the container list.
         let mut value = serde_json::to_value(&pod).unwrap();
         value["spec"]["containers"][0]["resources"] = resources;
         let pod: Pod = serde_json::from_value(value).unwrap();
@@ -198,7 +198,7 @@ async fn image_volume() {
 }
 
 /// Tests that mount the same object in two volumes of a pod.
-macro_rules! twice {
+macro_rules! mount_twice_tests {
     ($($row:ident: $kind:literal $name:literal;)*) => {$(
         #[actix::test]
         async fn $row() {
@@ -221,7 +221,7 @@ macro_rules! twice {
     )*};
 }
 
-twice! {
+mount_twice_tests! {
     configmap_volume_twice: "configMap" "m";
     secret_volume_twice: "secret" "s";
     projected_configmap_twice: "projected-configMap" "m";
@@ -231,7 +231,7 @@ twice! {
 const MERGE: &str = "application/merge-patch+json";
 
 /// Tests in which a file changes while the pod runs, because its source object changes.
-macro_rules! updates {
+macro_rules! update_tests {
     ($($row:ident: $kind:literal $fields:tt $file:literal, $before:literal -> $uri:expr, $patch:tt => $after:literal;)*) => {$(
         #[actix::test]
         async fn $row() {
@@ -248,7 +248,7 @@ macro_rules! updates {
     )*};
 }
 
-updates! {
+update_tests! {
     configmap_volume_update: "configMap" {"name": "m"} "data-1", "value-1" -> format!("{CONFIG_MAPS}/m"), {"data": {"data-1": "new"}} => "new";
     projected_configmap_update: "projected-configMap" {"name": "m"} "data-1", "value-1" -> format!("{CONFIG_MAPS}/m"), {"data": {"data-1": "new"}} => "new";
     downward_volume_labels: "downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.labels"}}]} "f", "a=\"1\"" -> format!("{PODS}/p"), {"metadata": {"labels": {"a": "new"}}} => "a=\"new\"";
@@ -257,8 +257,8 @@ updates! {
     projected_downward_annotations: "projected-downwardAPI" {"items": [{"path": "f", "fieldRef": {"fieldPath": "metadata.annotations"}}]} "f", "b=\"2\"" -> format!("{PODS}/p"), {"metadata": {"annotations": {"b": "new"}}} => "b=\"new\"";
 }
 
-/// Tests of optional objects: one is created later and its files appear; another is deleted and its files disappear.
-macro_rules! optional {
+/// Tests of optional sources. When the source object is created, its files appear. When it is deleted, they disappear.
+macro_rules! optional_source_tests {
     ($($row:ident: $kind:literal $uri:ident $name:literal;)*) => {$(
         #[actix::test]
         async fn $row() {
@@ -283,7 +283,7 @@ macro_rules! optional {
     )*};
 }
 
-optional! {
+optional_source_tests! {
     configmap_volume_optional: "configMap" CONFIG_MAPS "m";
     secret_volume_optional: "secret" SECRETS "s";
     projected_configmap_optional: "projected-configMap" CONFIG_MAPS "m";

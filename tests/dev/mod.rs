@@ -1,7 +1,7 @@
 //! Helpers for the end-to-end suites: a `kagero dev` cluster, kubectl with its own home directory, and polling with
 //! time limits.
 //!
-//! They use only interfaces that users have too: the program's output, the API, kubectl, and signals.
+//! The helpers use only interfaces that users have too: the program's output, the API, kubectl, and signals.
 
 #![allow(
     dead_code,
@@ -35,7 +35,7 @@ pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until `check` succeeds and returns its result. Panics after `within`, with the last error.
+/// Waits until `check` succeeds and returns its result. Panics after `timeout`, with the last error.
 pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + timeout;
     loop {
@@ -63,7 +63,7 @@ pub fn block_on<T>(request: impl Future<Output = T>) -> T {
     actix_rt::System::new().block_on(request)
 }
 
-/// The kubeconfig of each `kagero dev`, by the addresses of its APIs. All other nodes use plain HTTP.
+/// The kubeconfig for each API address of a `kagero dev` cluster. An API that is not listed here uses plain HTTP.
 static KUBECONFIGS: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
 
 /// A client of the API at `host:port`.
@@ -84,7 +84,7 @@ pub fn status_of(node: &NodeLine) -> Result<ClusterStatus, String> {
     serde_json::from_value(status).map_err(|error| error.to_string())
 }
 
-/// Sends a signal; ignores that the process may be gone.
+/// Sends a signal. It is not an error if the process has already exited.
 pub fn signal(pid: u32, signal: Signal) {
     let _ = kill_process(Pid::from_raw(pid.cast_signed()).unwrap(), signal);
 }
@@ -103,7 +103,7 @@ pub struct NodeLine {
     pub api: String,
 }
 
-/// A running `kagero dev`, which ends when this is dropped.
+/// A running `kagero dev` process. Dropping this value stops the process.
 pub struct Dev {
     child: Option<Child>,
     files: TempDir,
@@ -138,7 +138,7 @@ impl Dev {
         fs::read_to_string(self.files.path().join(stream)).unwrap()
     }
 
-    /// All nodes, as last printed.
+    /// All nodes, each with the latest values that `kagero dev` printed for it.
     pub fn nodes(&self) -> Vec<NodeLine> {
         let mut nodes = BTreeMap::new();
         for line in self.output("stdout").lines() {
@@ -164,7 +164,7 @@ impl Dev {
             .clone()
     }
 
-    /// Path of the kubeconfig that it printed.
+    /// The path of the kubeconfig that `kagero dev` printed.
     pub fn kubeconfig(&self) -> PathBuf {
         let printed = self.output("stdout");
         let mut lines = printed.lines();
@@ -172,12 +172,12 @@ impl Dev {
         PathBuf::from(path.unwrap())
     }
 
-    /// Runs `kubectl …`, with its own home directory so that it uses no other cache.
+    /// Runs `kubectl …` with a separate home directory, so that kubectl shares no cache with other tests.
     pub fn kubectl(&self, arguments: &[&str]) -> Output {
         self.kubectl_command(arguments).output().unwrap()
     }
 
-    /// The same command, not started yet.
+    /// Builds the command that [`Self::kubectl`] runs, without starting it.
     pub fn kubectl_command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("kubectl");
         command
@@ -272,7 +272,7 @@ pub fn busybox_image() {
         .into_iter()
         .find(|path| Path::new(path).exists());
     fs::copy(
-        found.expect("busybox-static is here: tests/run installs it"),
+        found.expect("tests/run should have installed busybox-static"),
         bin.join("busybox"),
     )
     .unwrap();

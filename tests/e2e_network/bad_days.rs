@@ -10,7 +10,7 @@ use crate::{
 };
 
 #[test]
-fn a_node_refuses_ranges_that_its_machine_reaches_elsewhere() {
+fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {
     let mut lab = Lab::new(1, Setup::IPV4);
     for (route, flag) in [
         ("10.42.200.0/24", "--pod-cidr: range 10.42.0.0/16"),
@@ -49,7 +49,7 @@ fn a_secret_without_a_key_pair_is_reported(lab: &Lab) {
     all_answer(lab, "pod-1", "10.77.2.2");
 }
 
-/// Services change more often than the rules are checked. These changes must not postpone the check.
+/// A node checks its kernel rules periodically. Here Services change faster than that, which must not delay the check.
 fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     let spec = json!({"podSelector": {"matchLabels": {"name": "nobody"}}});
     lab.apply(&[

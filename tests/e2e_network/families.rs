@@ -41,7 +41,7 @@ fn a_cluster_works_with_both_families() {
 
 /// Pods connect to the API over IPv6, while the machines have only IPv4.
 #[test]
-fn nodes_may_talk_in_another_family_than_pods() {
+fn nodes_and_pods_may_use_different_address_families() {
     let lab = cluster(Setup {
         pods: &[V6],
         ..Setup::IPV4
@@ -69,7 +69,7 @@ fn check(setup: Setup) {
     pods_reach_the_outside_and_are_reached_at_host_ports(&lab);
     a_policy_admits_only_the_listed_clients(&lab);
     a_policy_allows_egress_only_to_its_range_and_ports(&lab);
-    a_service_without_endpoints_refuses(&lab);
+    a_service_without_endpoints_refuses_connections(&lab);
     assert_eq!(
         lab.dropped_packets(),
         0,
@@ -255,7 +255,7 @@ fn await_dropped(lab: &Lab, pod: &str, address: &str) {
     );
 }
 
-fn a_service_without_endpoints_refuses(lab: &Lab) {
+fn a_service_without_endpoints_refuses_connections(lab: &Lab) {
     lab.kubectl(1, "label pods -l app=web app-").unwrap();
     for address in cluster_ips(lab) {
         for from in ["pod-1", "host"] {

@@ -1,6 +1,6 @@
-//! Measures a cluster of three machines: how soon all nodes apply a change of a Service, the CPU time that this takes,
-//! and their memory. It only prints the results. The variable `KAGERO` names the program, which should be an optimised
-//! build.
+//! Measures a cluster of three machines: how soon all nodes apply a change of a Service, the CPU time per change, and
+//! the nodes' memory use. The test only prints the results. The variable `KAGERO` names the program, which should be
+//! an optimised build.
 
 #![allow(
     clippy::disallowed_types,
@@ -36,7 +36,7 @@ fn enter_namespace(lab: &Lab, machine: &str) {
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
 }
 
-/// Makes the Service `measured` select one of two pods, alternately. Returns that pod.
+/// Points the Service `measured` at `pod-1` if `number` is even, otherwise at `pod-2`. Returns the selected pod.
 fn switch_selector(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
@@ -115,7 +115,7 @@ fn measure_cpu_per_change(lab: &Lab, api: &Client) {
     println!("n1 got the requests, and {leader} leads");
 }
 
-/// Creates Services with three endpoints each, and waits until each node has the last one.
+/// Creates Services with three endpoints each, and waits until the last Service works on every node.
 fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize>) {
     let last = format!("many-{}", numbers.end());
     let create = async |number| {

@@ -21,8 +21,8 @@ const WEB_SOCKET_SCRIPT: &str = r#"
     print $server "hello\n";
     print scalar <$server>"#;
 
-/// Starts the ACME server, and configures it for the nodes that start later. The nodes also use its DNS server, which
-/// resolves every name to the second node.
+/// Starts the ACME server Pebble. Nodes that start later use Pebble for certificates and as their upstream DNS server.
+/// Pebble resolves every name to the second node.
 pub fn start_pebble(lab: &mut Lab) -> Pebble {
     let family = lab.setup.machines[0];
     let addresses =

@@ -1,4 +1,4 @@
-//! Tests how programs in pods get their credentials and use the API, and changes to running pods.
+//! Tests how programs in pods get their credentials and use the API. Also tests changes to running pods.
 
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ fn with_token(script: &str) -> String {
     )
 }
 
-/// Sends a change to a pod's subresource from inside of a pod: kubectl has no command for it.
+/// Writes to a pod's subresource. The request is sent from inside `pod-1`, because kubectl has no command for it.
 fn write_subresource(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
     let (method, content_type) = match verb {
         "PUT" => ("PUT", "application/json"),
@@ -236,12 +236,12 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
             json!({"containers": [container("c0"), container("c1")], "resources": pod_level});
         lab.start_pod(name, 3, &json!({}), &spec);
     };
-    let equal = json!({"requests": amounts(100, 100), "limits": amounts(100, 100)});
-    run_pod("whole", &equal, &json!({}));
+    let guaranteed = json!({"requests": amounts(100, 100), "limits": amounts(100, 100)});
+    run_pod("whole", &guaranteed, &json!({}));
     let pod = lab.get(1, "pod whole").unwrap();
-    assert_eq!(pod["spec"]["resources"], equal);
+    assert_eq!(pod["spec"]["resources"], guaranteed);
     assert_eq!(pod["status"]["qosClass"], "Guaranteed");
-    await_limits_of_pod(lab, "whole", &equal, 100, 100);
+    await_limits_of_pod(lab, "whole", &guaranteed, 100, 100);
 
     let resources =
         |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});

@@ -12,7 +12,7 @@ use crate::{
 };
 
 pub fn check(lab: &Lab) {
-    large_answers_cross_machines(lab);
+    large_responses_arrive_from_other_machines(lab);
     local_traffic_from_outside_keeps_the_clients_address(lab);
     local_traffic_from_pods_stays_on_their_machine(lab);
     external_addresses_and_names_lead_to_pods(lab);
@@ -32,7 +32,7 @@ fn create_service(lab: &Lab, name: &str, overrides: &Value) -> Vec<String> {
 }
 
 /// Large responses would hang if the pods' MTU did not allow for the overlay's headers.
-fn large_answers_cross_machines(lab: &Lab) {
+fn large_responses_arrive_from_other_machines(lab: &Lab) {
     for address in addresses(lab, "pod-3") {
         let script = format!(
             "curl -sS -m 20 http://{}/large | busybox wc -c",

@@ -124,7 +124,7 @@ fn hash(body: &[u8]) -> String {
     })
 }
 
-/// EC2's list of instances: the one with this id, or without an id, all that belong to a pool.
+/// The response to `DescribeInstances`. It lists the instance `id`, or all instances in pools if `id` is empty.
 fn describe_instances(state: &State, id: &str) -> String {
     let mut text = String::from(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<DescribeInstancesResponse xmlns=\"http://ec2.amazonaws.com/doc/2016-11-15/\"><requestId>r</requestId><reservationSet>",
@@ -209,7 +209,7 @@ fn auto_scaling_api<'a>(state: &mut State, parameter: &dyn Fn(&str) -> &'a str) 
     }
 }
 
-/// The scale set's activities: it has created a machine, deleted it, and is trying to create the next one.
+/// The scale set's activities. The set has created and deleted one machine, and is trying to create another machine.
 fn activities(state: &State) -> String {
     let activity = |minute: u8, description: &str, code: &str, reason: &str| {
         let message = format!("<StatusMessage>{reason}</StatusMessage>");

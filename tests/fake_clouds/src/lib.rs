@@ -1,9 +1,9 @@
 //! A fake of the metadata services and APIs of Azure, AWS and Google Cloud. It is as strict as their public
 //! documentation about headers, versions, hosts, token expiry and permissions.
 //!
-//! [`State::answer`] uses no clock, socket or random numbers. The simulation calls it directly; the library's tests and
-//! `tests/spot` serve it on loopback (`server.rs`). It does not verify AWS signatures cryptographically. It checks only
-//! the signer, the signed content and the service.
+//! [`State::answer`] uses no clock, socket or random numbers, so the simulation calls it directly. The library's tests
+//! and `tests/spot` serve the fake on loopback (`server.rs`). The fake does not verify AWS signatures
+//! cryptographically. It checks only the signer, the signed content and the service.
 
 mod aws;
 pub mod azure;
@@ -55,7 +55,7 @@ pub struct State {
     pub acknowledged: Vec<String>,
     /// Status codes with which the next requests to a metadata service fail.
     pub failures: Vec<u16>,
-    /// The delay of the next request for Azure's events. The code that serves the fake does the waiting.
+    /// How long to delay the next response with Azure's scheduled events. `State` does not wait; the server does.
     pub next_events_delay: Option<Duration>,
     /// The number of the currently valid token; all clouds share it.
     pub token: u32,
@@ -146,7 +146,7 @@ impl State {
         true
     }
 
-    /// Whether the API's token is the newest one.
+    /// Whether the machines have an identity, and the request carries the currently valid token.
     fn is_allowed(&self, request: &Request<Bytes>) -> bool {
         !self.has_no_identity
             && header(request, "authorization") == format!("Bearer t{}", self.token)
@@ -187,7 +187,7 @@ fn json_body(request: &Request<Bytes>) -> Value {
 
 fn text_response(code: u16, text: impl Into<Bytes>) -> Answer {
     let mut answer = Response::new(text.into());
-    *answer.status_mut() = StatusCode::from_u16(code).expect("a valid code");
+    *answer.status_mut() = StatusCode::from_u16(code).expect("callers pass valid status codes");
     answer
 }
 
@@ -214,7 +214,7 @@ mod tests {
 
     fn get(url: &str, header: (&'static str, &'static str)) -> Request<Bytes> {
         let request = Request::get(url).header(header.0, header.1);
-        request.body(Bytes::new()).expect("a valid request")
+        request.body(Bytes::new()).expect("the request is valid")
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for
 //! `tests/spot`.
 //!
-//! It announces the machine's termination for 30 s after the file `FOLDER/MACHINE.announced` was written. When the
-//! machine first receives a notice, the time is written to `FOLDER/told`, in milliseconds since 1970.
+//! Once the file `FOLDER/MACHINE.announced` exists, the service announces a termination. The deadline is 30 s after the
+//! file was written. When the machine first receives the notice, the service writes the current time to `FOLDER/told`,
+//! in milliseconds since 1970.
 
 #![allow(
     clippy::disallowed_methods,
@@ -34,7 +35,7 @@ fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Byt
     let time_file = folder.join("told");
     if state.notified.contains(machine) && !time_file.exists() {
         let now = Timestamp::now().as_millisecond().to_string();
-        fs::write(time_file, now).expect("the folder is the test's own");
+        fs::write(time_file, now).expect("the test's folder should be writable");
     }
     answer
 }
@@ -42,16 +43,16 @@ fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Byt
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [machine, folder] = <[String; 2]>::try_from(arguments).expect("a machine and a folder");
+    let [machine, folder] = <[String; 2]>::try_from(arguments).expect("usage: fake_clouds MACHINE FOLDER");
     let listener =
-        std::net::TcpListener::bind("169.254.169.254:80").expect("the machine's address");
+        std::net::TcpListener::bind("169.254.169.254:80").expect("the metadata address should be free");
     let state = State {
         has_no_identity: true,
         ..State::default()
     };
     let state = Arc::new(Mutex::new(state));
     let handler = move |request: Request<Bytes>| {
-        let mut state = state.lock().expect("nobody panicked");
+        let mut state = state.lock().expect("the lock is not poisoned");
         let answer = answer(&mut state, &machine, Path::new(&folder), &request);
         std::future::ready(answer)
     };

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 
 use crate::{Answer, State};
 
-/// A server on loopback that treats all requests as coming from the machine `n1`. It stops when this is dropped.
+/// A server on loopback that treats all requests as coming from the machine `n1`. Dropping this value stops the server.
 pub struct Server {
     /// The server's URL.
     pub url: String,
@@ -31,7 +31,7 @@ pub struct Server {
 impl Server {
     /// Starts a server with an empty state.
     pub fn start() -> Self {
-        let listener = StdListener::bind("127.0.0.1:0").expect("a free port");
+        let listener = StdListener::bind("127.0.0.1:0").expect("loopback should have a free port");
         let address = listener.local_addr().expect("the listener is bound");
         let state = Arc::new(Mutex::new(State::default()));
         let shared = state.clone();
@@ -52,7 +52,7 @@ impl Server {
         }
     }
 
-    /// The state. No request is answered while it is held.
+    /// Locks the state. The server answers no request until the guard is dropped.
     pub fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
@@ -65,7 +65,7 @@ impl Drop for Server {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().expect("nobody panicked")
+    state.lock().expect("the lock is not poisoned")
 }
 
 /// Answers all requests that arrive at this listener.
@@ -77,9 +77,9 @@ where
     listener
         .set_nonblocking(true)
         .expect("a listener can be non-blocking");
-    let listener = TcpListener::from_std(listener).expect("inside a runtime");
+    let listener = TcpListener::from_std(listener).expect("a tokio runtime is running");
     loop {
-        let (stream, _) = listener.accept().await.expect("a connection");
+        let (stream, _) = listener.accept().await.expect("accept should succeed");
         let answer = answer.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let answer = answer.clone();

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::{Answer, State, has_query_pair, header, json_body, json_response, refuse};
 
-/// The secret's address in each cloud. Their region and project differ from the machine's own.
+/// The secret's address in each cloud. The secret is in a different region or project than the machine.
 pub const ADDRESSES: [&str; 3] = [
     "azure://safe/kagero",
     "aws://eu-north-1/shop/kagero",

@@ -1,4 +1,4 @@
-//! [`Api`]: the API's application over a small cluster without consensus, which has the same state for every input.
+//! [`Api`] runs the API server on a small cluster without consensus. The state is reset before each fuzz input.
 
 use std::cell::OnceCell;
 use std::mem::ManuallyDrop;
@@ -19,7 +19,7 @@ use crate::support::{Backend, RestoreState, SaveState};
 /// The content type of an object.
 pub const JSON: &str = "application/json";
 
-/// A body that gives no data during this many turns of other tasks is an open stream.
+/// If a body gives no data while the reader yields to other tasks this many times, the body counts as an open stream.
 const IDLE_TURNS: usize = 200;
 /// How many bytes of an open stream are read.
 const STREAM_BYTES_MAX: usize = 4 << 20;
@@ -32,7 +32,7 @@ pub struct Answer {
     pub body: Vec<u8>,
 }
 
-/// The application, with the thread's event loop, which it needs.
+/// The actix-web application, and the event loop that runs it.
 pub struct Api {
     system: SystemRunner,
     backend: Addr<Backend>,
@@ -40,7 +40,7 @@ pub struct Api {
 }
 
 impl Answer {
-    /// The body as JSON. It must be readable by every parser, so it may have at most 128 levels.
+    /// The body as JSON. Panics if the body has more than 128 levels, because some parsers could not read it.
     pub fn json(&self) -> Value {
         let text = || String::from_utf8_lossy(&self.body);
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {}", text()))

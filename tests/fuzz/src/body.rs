@@ -5,7 +5,7 @@ use kagero::resource::kinds::registry::{self, Kind};
 
 use crate::api::{JSON, with_api};
 
-/// The object's kind must be named within this many bytes; otherwise it is sent as a ConfigMap.
+/// The input must name its kind within this many bytes. Otherwise the input is sent as a ConfigMap.
 const KIND_BYTES_MAX: usize = 1 << 10;
 
 /// Creates the object.

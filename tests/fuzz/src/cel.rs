@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kagero::resource::cel::{Patterns, Program, object};
 use serde_json::json;
 
-/// The step limit of an expression. It is lower than that of a real rule, so that more inputs are tried.
+/// The step limit of an expression. Real rules have a higher limit; the low limit lets the fuzzer try more inputs.
 const STEPS_MAX: usize = 200_000;
 
 /// Evaluates the expression twice; both results must be equal.

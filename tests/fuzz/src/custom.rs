@@ -27,7 +27,7 @@ pub fn run(data: &[u8]) {
             }],
         },
     });
-    // Such a rule may rightly refuse an object that is written back unchanged: `self > oldSelf`.
+    // A transition rule, such as `self > oldSelf`, may correctly refuse an object that is written back unchanged.
     let has_transition_rule = schema.to_string().contains("oldSelf");
     with_api(|api| {
         let defined = api.request("POST", DEFINITIONS, JSON, definition.to_string().as_bytes());

@@ -1,5 +1,5 @@
-//! Fuzz targets: functions that pass arbitrary bytes to the code that reads them in a node, and panic if it misbehaves.
-//! `README.md` here explains how to run them.
+//! Fuzz targets. Each target passes arbitrary bytes to code that parses input in a node, and panics if that code
+//! misbehaves. `README.md` in this crate explains how to run the targets.
 //!
 //! They use the interfaces that an attacker could reach: the API over HTTP, and the peer protocol over a connection.
 
@@ -38,7 +38,7 @@ mod tests {
 
     use super::*;
 
-    /// Runs all stored inputs in an ordinary build too, including those of fixed failures.
+    /// Runs a target's stored inputs in an ordinary test build. They include inputs that once caused failures.
     fn replay(name: &str) {
         let target = TARGETS.iter().find(|(other, _)| *other == name).unwrap().1;
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -51,7 +51,7 @@ mod tests {
             target(&std::fs::read(path).unwrap());
             files += 1;
         }
-        assert!(files > 5, "{files} inputs");
+        assert!(files > 5, "the corpus has only {files} inputs");
     }
 
     #[test]

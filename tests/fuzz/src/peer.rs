@@ -41,7 +41,7 @@ pub fn run(data: &[u8]) {
     }
 }
 
-/// How many turns of the event loop the tasks of a closed connection get to finish; otherwise they would accumulate.
+/// How often to yield, so that the tasks of a closed connection can finish. Otherwise these tasks would accumulate.
 const CLEANUP_TURNS: usize = 4;
 
 /// Runs a future on the thread's event loop.
@@ -65,7 +65,7 @@ async fn stream_with(pieces: &[&[u8]]) -> DuplexStream {
     // Enough capacity for the data and for the responses.
     let (local, mut remote) = duplex(bytes + 1);
     for piece in pieces {
-        remote.write_all(piece).await.expect("there is room");
+        remote.write_all(piece).await.expect("the buffer holds all pieces");
     }
     local
 }
@@ -94,8 +94,8 @@ where
     M: Serialize + DeserializeOwned + Debug,
 {
     while let Some(Ok(message)) = inbox.next().await {
-        let encoded = rmp_serde::to_vec_named(&message).expect("what was read can be written");
-        let decoded: M = rmp_serde::from_slice(&encoded).expect("what was written can be read");
+        let encoded = rmp_serde::to_vec_named(&message).expect("the message should encode");
+        let decoded: M = rmp_serde::from_slice(&encoded).expect("encoded data should decode");
         let encoded_again =
             rmp_serde::to_vec_named(&decoded).expect("the message was encoded before");
         assert_eq!(encoded_again, encoded, "{message:?}");
@@ -106,7 +106,7 @@ fn fuzz_entry(payload: &[u8]) {
     let Ok(command) = Command::decode(payload) else {
         return;
     };
-    let decoded = Command::decode(&command.encode()).expect("what was written can be read");
+    let decoded = Command::decode(&command.encode()).expect("encoded data should decode");
     assert_eq!(decoded.encode(), command.encode(), "{command:?}");
     let mut store = Store::new();
     store.apply(&command);
@@ -120,7 +120,7 @@ fn fuzz_snapshot(body: &[u8]) {
     }
 }
 
-/// Checks that a restored store accepts the next write, as every node that begins with it must.
+/// Checks that a restored store accepts a write, because a node that starts from a snapshot must apply later writes.
 fn assert_accepts_a_write(mut store: Store) {
     assert_round_trip(&store);
     let keys: Vec<String> = store
@@ -155,7 +155,7 @@ fn assert_accepts_a_write(mut store: Store) {
 /// Checks that a store is the same after encoding and restoring its snapshot.
 fn assert_round_trip(store: &Store) {
     let snapshot = store.snapshot().encode();
-    let decoded = Store::restore(&snapshot).expect("what was written can be read");
+    let decoded = Store::restore(&snapshot).expect("encoded data should decode");
     assert_eq!(decoded.view().digest(), store.view().digest());
     assert_eq!(decoded.snapshot().encode(), snapshot);
 }
@@ -197,7 +197,7 @@ fn fuzz_object(data: &[u8]) {
     let content = Bytes::copy_from_slice(content.get(1..).unwrap_or_default());
     if let Ok((header, body)) = archive::decode(&content) {
         let encoded = archive::encode(&header, body.clone()).concat();
-        let decoded = archive::decode(&encoded.into()).expect("what was written can be read");
+        let decoded = archive::decode(&encoded.into()).expect("encoded data should decode");
         assert_eq!(decoded, (header, body));
     }
     let name = String::from_utf8_lossy(name).into_owned();
@@ -332,8 +332,8 @@ mod tests {
 
     /// Run this after a message type has changed, and commit the new files.
     #[test]
-    #[ignore = "writes the corpus' first inputs anew"]
-    fn write_what_peers_send() {
+    #[ignore = "rewrites the initial inputs of the corpus"]
+    fn write_sample_messages_to_the_corpus() {
         let mut wire = encode_as::<Value>(json!({"protocol": 1, "from": null}));
         wire = [
             b"\xffkagero\x02".as_slice(),
