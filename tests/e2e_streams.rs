@@ -40,7 +40,7 @@ fn await_running(dev: &Dev, name: &str) -> Value {
     })
 }
 
-/// The cluster with its pod, and the context of a node that does not run it.
+/// Starts a cluster with one pod. Also returns the kubectl context of the node that does not run the pod.
 fn cluster_with_pod(port: &str) -> (Dev, String) {
     let dev = Dev::start(2, "process");
     dev.kubectl_ok(&["apply", "-f", &dev.manifest(&POD.replace("PORT", port))]);
@@ -310,8 +310,8 @@ fn exec_has_a_terminal_that_follows_the_clients_size() {
     dev.stop();
 }
 
-/// The example in `deploy/examples` defines a custom resource. It connects to the first node, which may be the lost
-/// one.
+/// The example operator in `deploy/examples` defines a custom resource. The operator connects to the first node, which
+/// may be the leader that this test kills.
 #[test]
 fn an_operator_survives_the_loss_of_the_leader() {
     /// The pods of a lost node are replaced after 15 s of silence.

@@ -27,14 +27,14 @@ use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::messages::{SnapshotStatus, Submit};
 use crate::actors::protocol::wire::Contact;
 use crate::actors::raft::cluster_view::ClusterView;
-use crate::actors::raft::peer::{LeaderMember, RaftPeer};
+use crate::actors::raft::peer::{LeaderListener, RaftPeer};
 use crate::actors::replica::Replica;
 use crate::actors::services::{self, ServiceProxy};
 use crate::actors::worker::folders::{self, Folders};
-use crate::actors::worker::moves::has_unsaved;
+use crate::actors::worker::moves::has_unsaved_volume;
 use crate::actors::worker::routes::keep_routes;
 use crate::actors::worker::session::LeaderSession;
-use crate::actors::worker::termination_watcher::{Neighbours, TerminationWatcher};
+use crate::actors::worker::termination_watcher::{Collaborators, TerminationWatcher};
 use crate::control::machines::Ledger;
 use crate::env::Env;
 use crate::env::signer::Signer;
@@ -67,7 +67,7 @@ pub(super) fn start_manifests(
     options: &Options,
     submit: &Recipient<Submit>,
     peer: &Addr<RaftPeer>,
-) -> LeaderMember {
+) -> LeaderListener {
     let manifests = Manifests::new(manifests::Dependencies {
         manifests: options.manifests.clone(),
         peer: peer.clone(),
@@ -76,7 +76,7 @@ pub(super) fn start_manifests(
         clock: env.clock.clone(),
         entropy: env.entropy.clone(),
     });
-    LeaderMember::of(&manifests.start())
+    LeaderListener::of(&manifests.start())
 }
 
 /// Starts the actor that warns when the cluster's state reaches its size quota.
@@ -84,9 +84,9 @@ pub(super) fn start_alarm(
     env: &Env,
     submit: &Recipient<Submit>,
     metrics: QuotaMetrics,
-) -> LeaderMember {
+) -> LeaderListener {
     let (clock, entropy) = (env.clock.clone(), env.entropy.clone());
-    LeaderMember::of(&StateAlarm::new(submit.clone(), clock, entropy, metrics).start())
+    LeaderListener::of(&StateAlarm::new(submit.clone(), clock, entropy, metrics).start())
 }
 
 /// Makes the actor that starts and stops the cloud's machines.
@@ -141,7 +141,7 @@ pub(super) fn start_snapshots(
     submit: &Recipient<Submit>,
     archive_owner: ArchiveOwner,
     (metrics, status_sender): (SnapshotMetrics, watch::Sender<Option<SnapshotStatus>>),
-) -> (Recipient<SaveNow>, Vec<LeaderMember>) {
+) -> (Recipient<SaveNow>, Vec<LeaderListener>) {
     let node_lists = NodeLists::new(archive_owner.clone(), metrics.clone()).start();
     let snapshots = Snapshots::new(snapshots::Dependencies {
         archive_owner,
@@ -153,7 +153,7 @@ pub(super) fn start_snapshots(
         status_sender,
     })
     .start();
-    let members = vec![LeaderMember::of(&node_lists), LeaderMember::of(&snapshots)];
+    let members = vec![LeaderListener::of(&node_lists), LeaderListener::of(&snapshots)];
     (snapshots.recipient(), members)
 }
 
@@ -208,7 +208,7 @@ pub(super) fn unsaved_volumes_check(
         has_store
             && cluster_view
                 .as_ref()
-                .is_some_and(|cluster_view| has_unsaved(&cluster_view.view, &node))
+                .is_some_and(|cluster_view| has_unsaved_volume(&cluster_view.view, &node))
     })
 }
 
@@ -229,13 +229,13 @@ pub(super) fn watch_termination(
         // A node that is not a member has no Raft configuration.
         soft_state.is_some_and(|state| state.configuration.voters.contains(&state.id))
     };
-    let neighbours = Neighbours {
+    let collaborators = Collaborators {
         leader_session: leader_session.clone().recipient(),
         drained: leader_session.clone().recipient(),
         membership: membership.clone().recipient(),
         is_needed: Box::new(move || is_voter() || has_unsaved_volumes()),
     };
-    TerminationWatcher::new(env.cloud.clone(), neighbours).start();
+    TerminationWatcher::new(env.cloud.clone(), collaborators).start();
 }
 
 /// Starts copying a small part of the cluster's state from the members, while this node holds no Raft replica itself.

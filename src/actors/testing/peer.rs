@@ -17,9 +17,9 @@ use crate::raft::{ClusterId, Config, PeerId};
 pub(crate) struct Sent {
     /// Number of envelopes sent.
     pub(crate) envelopes: Cell<usize>,
-    /// The peers that it could reach when it sent the last envelopes.
+    /// The other peers whose addresses the peer knew when it last sent envelopes.
     pub(crate) reachable: RefCell<Vec<PeerId>>,
-    /// The epoch that it last published to its store service.
+    /// The cluster and epoch that the peer last published to its store service.
     pub(crate) published: RefCell<Option<ClusterId>>,
 }
 
@@ -52,7 +52,7 @@ impl Handler<Published> for Sink {
     }
 }
 
-/// Starts the peer.
+/// Starts a peer whose messages are discarded.
 pub(crate) fn silent_peer() -> Addr<RaftPeer> {
     counted_peer().0
 }
@@ -64,7 +64,7 @@ pub(crate) fn counted_peer() -> (Addr<RaftPeer>, Rc<Sent>) {
     let listeners = ProgressListeners {
         send: sink.clone().recipient(),
         published: sink.recipient(),
-        leader_team: Vec::new(),
+        leader_listeners: Vec::new(),
     };
     let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_seed(1));
     let metrics = RaftMetrics::new(&Registry::new()).unwrap();
