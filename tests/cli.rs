@@ -192,8 +192,16 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
     let kubeconfig_env = ("KAGERO_KUBECONFIG", file);
     let server_env = ("KAGERO_SERVER", server);
     let table: [(&[&str], Environment<'_>, &str); 5] = [
-        (&["--server", server], &[kubeconfig_env], "asking 127.0.0.1:1:"),
-        (&["--kubeconfig", file], &[server_env], "asking 127.0.0.1:2:"),
+        (
+            &["--server", server],
+            &[kubeconfig_env],
+            "asking 127.0.0.1:1:",
+        ),
+        (
+            &["--kubeconfig", file],
+            &[server_env],
+            "asking 127.0.0.1:2:",
+        ),
         (&[], &[server_env, kubeconfig_env], "asking 127.0.0.1:1:"),
         (&[], &[kubeconfig_env], "asking 127.0.0.1:2:"),
         (

@@ -203,7 +203,11 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
     runtime.remove_container(&container_id).await.unwrap();
     content.push(0);
     let (_, _clean_up, third, third_name) = build(&content).await;
-    assert_eq!(images().trim(), third, "only the newest image should be left");
+    assert_eq!(
+        images().trim(),
+        third,
+        "only the newest image should be left"
+    );
     docker(&["rmi", &third_name]);
     assert_eq!(images(), "");
 }

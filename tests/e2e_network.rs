@@ -157,7 +157,11 @@ fn pods_reach_each_other(lab: &mut Lab) {
 
     lab.kill(3);
     let answer = lab.ask_from("pod-1", &http(&pods[2][0]));
-    assert_eq!(answer.unwrap(), "pod-3", "a pod should run without its agent");
+    assert_eq!(
+        answer.unwrap(),
+        "pod-3",
+        "a pod should run without its agent"
+    );
     let old_annotations = lab.get(1, "node n3").unwrap()["metadata"]["annotations"].clone();
     lab.start(3);
     until("n3 is back", FORMATION_TIMEOUT, || {

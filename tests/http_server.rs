@@ -434,7 +434,9 @@ async fn watch(server: &Server, headers: &str, trailing: &str) -> DuplexStream {
 async fn assert_answered(stream: &mut DuplexStream) {
     let mut head = [0; 12];
     let read = tokio::time::timeout(TIMEOUT, stream.read_exact(&mut head));
-    read.await.expect("the server should answer in time").unwrap();
+    read.await
+        .expect("the server should answer in time")
+        .unwrap();
     assert_eq!(&head, b"HTTP/1.1 200");
 }
 

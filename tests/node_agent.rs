@@ -131,7 +131,11 @@ impl Node {
     async fn await_report(&mut self, is_expected: impl Fn(&PodReport, &Value) -> bool) -> Value {
         let wait = async {
             loop {
-                let report = self.reports.recv().await.expect("the agent should be running");
+                let report = self
+                    .reports
+                    .recv()
+                    .await
+                    .expect("the agent should be running");
                 let status = serde_json::from_slice(&report.status).unwrap();
                 if is_expected(&report, &status) {
                     return status;

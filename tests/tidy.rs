@@ -384,7 +384,10 @@ fn the_top_level_is_tidy() {
     let files = String::from_utf8(listed.stdout).unwrap();
     assert!(files.lines().any(|path| path == "Cargo.toml"));
     let misplaced = misplaced(&files);
-    assert!(misplaced.is_empty(), "not allowed at the top level: {misplaced:?}");
+    assert!(
+        misplaced.is_empty(),
+        "not allowed at the top level: {misplaced:?}"
+    );
     assert_eq!(
         self::misplaced("notes.md\nsrc/a.rs\n.ci/run\n"),
         BTreeSet::from(["notes.md"])

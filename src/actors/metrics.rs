@@ -515,7 +515,11 @@ mod tests {
         metrics.add_counters(&counters);
         assert_eq!(elections(), 3);
         metrics.add_counters(&Counters::default());
-        assert_eq!(elections(), 3, "a counter reset should not lower the metric");
+        assert_eq!(
+            elections(),
+            3,
+            "a counter reset should not lower the metric"
+        );
     }
 
     #[test]

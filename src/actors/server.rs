@@ -235,7 +235,10 @@ async fn serve_connection(
                 }
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let slot = calls.clone().acquire_many_owned(permits_for(&call, role)).await;
+                let slot = calls
+                    .clone()
+                    .acquire_many_owned(permits_for(&call, role))
+                    .await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {
@@ -278,7 +281,11 @@ async fn serve_connection(
 
 /// Handles a frame that the sender is not allowed to send. Returns the call's id if the frame is a call. Only the first
 /// refused frame on a connection is logged, so that a worker cannot flood the log.
-fn on_refused_frame(frame: &FromDialler, address: SocketAddr, has_warned: &mut bool) -> Option<u64> {
+fn on_refused_frame(
+    frame: &FromDialler,
+    address: SocketAddr,
+    has_warned: &mut bool,
+) -> Option<u64> {
     if !std::mem::replace(has_warned, true) {
         tracing::warn!(%address, "refused a worker's frame that only members may send");
     }

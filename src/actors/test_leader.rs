@@ -350,7 +350,8 @@ impl Handle {
     }
 
     pub(crate) async fn refuse(&self, planned_refusals: Vec<bool>) {
-        self.run(|leader| leader.planned_refusals = planned_refusals.into()).await;
+        self.run(|leader| leader.planned_refusals = planned_refusals.into())
+            .await;
     }
 
     pub(crate) async fn withhold_changes(&self, withhold: bool) {

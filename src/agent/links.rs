@@ -177,6 +177,10 @@ mod tests {
             api,
             "enableServiceLinks: false"
         );
-        assert_eq!(variable_lines("default", true), api, "the API's variables should appear once");
+        assert_eq!(
+            variable_lines("default", true),
+            api,
+            "the API's variables should appear once"
+        );
     }
 }

@@ -43,7 +43,8 @@ impl Data {
     fn new(mut pairs: Vec<(String, Vec<u8>, bool)>) -> Self {
         pairs.sort_by(|a, b| a.0.cmp(&b.0));
         let (mut keys, mut values, mut entries) = (String::new(), Vec::new(), Vec::new());
-        let end = |length: usize| u32::try_from(length).expect("objects are far smaller than 4 GiB");
+        let end =
+            |length: usize| u32::try_from(length).expect("objects are far smaller than 4 GiB");
         for (key, value, is_valid_in_env) in pairs {
             keys.push_str(&key);
             values.extend(value);
@@ -249,6 +250,9 @@ mod tests {
         assert!(maps.lookup(&changed).config_maps.is_empty());
         maps.update(false, received("2"));
         maps.update(true, Vec::new());
-        assert!(maps.0.is_empty(), "a full set should drop all other objects");
+        assert!(
+            maps.0.is_empty(),
+            "a full set should drop all other objects"
+        );
     }
 }

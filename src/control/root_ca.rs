@@ -212,7 +212,7 @@ mod tests {
     use crate::control::world::World;
 
     #[test]
-    fn the_root_ca_config_map_is_created_and_restored() {
+    fn root_ca_configmap() {
         let mut world = World::new();
         let root_ca = RootCa::new(|| Some("PEM".to_owned()));
         let bootstrap = Bootstrap::default();

@@ -164,7 +164,10 @@ mod tests {
             let work = move |cx: &mut Context<'_>| {
                 thread::sleep(WORK);
                 polls_since_other_task.set(polls_since_other_task.get() + 1);
-                assert!(polls_since_other_task.get() * WORK.as_millis() <= (TIME_SLICE + WORK).as_millis());
+                assert!(
+                    polls_since_other_task.get() * WORK.as_millis()
+                        <= (TIME_SLICE + WORK).as_millis()
+                );
                 let mut served = served.borrow_mut();
                 served[at] += 1;
                 let least = served.iter().min().copied().unwrap_or_default();

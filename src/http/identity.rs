@@ -271,7 +271,8 @@ fn decode_extra_key(key: &str) -> Result<String, Status> {
 fn check_not_reserved(name: &str) -> Result<(), Status> {
     if name.starts_with(OWN_USERS) {
         let name = limits::truncated(name);
-        let why = format!("{name:?} is a part of the control plane, and clients may not use this name");
+        let why =
+            format!("{name:?} is a part of the control plane, and clients may not use this name");
         return Err(Status::new(403, "Forbidden", why));
     }
     Ok(())

@@ -153,7 +153,10 @@ pub(super) fn start_snapshots(
         status_sender,
     })
     .start();
-    let members = vec![LeaderListener::of(&node_lists), LeaderListener::of(&snapshots)];
+    let members = vec![
+        LeaderListener::of(&node_lists),
+        LeaderListener::of(&snapshots),
+    ];
     (snapshots.recipient(), members)
 }
 

@@ -318,7 +318,14 @@ async fn measure_with_watches(args: &Args, subjects: &[Subject], dataset: Datase
                 .await?;
         }
         let duration = Duration::from_secs(args.seconds);
-        let outcome = drive(&subject.connections, RequestType::Put, dataset, 16, duration).await?;
+        let outcome = drive(
+            &subject.connections,
+            RequestType::Put,
+            dataset,
+            16,
+            duration,
+        )
+        .await?;
         // Wait until no more changes arrive; late ones count too.
         let mut last = 0;
         while last != seen.replace(seen.get()) {

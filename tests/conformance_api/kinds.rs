@@ -22,7 +22,11 @@ async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
     let resources = resources["resources"].as_array().unwrap().clone();
     let has_resource = |name: &str| resources.iter().any(|resource| resource["name"] == name);
     assert!(has_resource(plural));
-    assert_eq!(has_resource(&format!("{plural}/status")), has_status, "{plural}");
+    assert_eq!(
+        has_resource(&format!("{plural}/status")),
+        has_status,
+        "{plural}"
+    );
 }
 
 /// Changes an object in every supported way, and then its status. A watch must see each step.

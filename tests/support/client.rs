@@ -174,7 +174,10 @@ impl Lines {
 
     /// Reads the next event; returns its type and its object's name.
     pub async fn event(&mut self) -> (String, String) {
-        let line = self.next().await.expect("the watch should send another event");
+        let line = self
+            .next()
+            .await
+            .expect("the watch should send another event");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         (
             text(&line["type"]),

@@ -214,7 +214,9 @@ impl Handler<OpenLog> for Backend {
         };
         let (sender, receiver) = mpsc::channel(pieces.len().max(1));
         for piece in pieces.into_iter().skip(skipped) {
-            sender.try_send(Ok(piece)).expect("the channel has room for every piece");
+            sender
+                .try_send(Ok(piece))
+                .expect("the channel has room for every piece");
         }
         if let Some(open_logs) = self.open_logs.as_mut().filter(|_| open.options.follow) {
             open_logs.push(sender);

@@ -119,7 +119,8 @@ impl<W: Environment> Contender<W> {
         }
         match &answer {
             Answer::Written(revision, content) | Answer::Found(revision, content) => {
-                self.last_seen.insert(name.clone(), (*revision, content.clone()));
+                self.last_seen
+                    .insert(name.clone(), (*revision, content.clone()));
             }
             // After half of the conflicts the contender keeps what it saw, and so tries an old revision again.
             Answer::Conflict if self.world.draw_from(0..=1) == 1 => {}

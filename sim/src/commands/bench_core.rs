@@ -124,7 +124,11 @@ fn measure(batch: usize, seconds: u64) -> f64 {
         cluster.tick();
     }
     let commits = cluster.committed - before;
-    assert_eq!(commits, tag * batch as u64, "every proposal should be committed");
+    assert_eq!(
+        commits,
+        tag * batch as u64,
+        "every proposal should be committed"
+    );
     commits as f64 / began.elapsed().as_secs_f64()
 }
 

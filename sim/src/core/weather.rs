@@ -76,9 +76,12 @@ impl Weather {
             80..98 => rng.random_range(200..600),
             _ => rng.random_range(1_000..2_500),
         };
-        let pick = |rng: &mut StdRng, from: &[u32]| *from.choose(rng).expect("the list is not empty");
+        let pick =
+            |rng: &mut StdRng, from: &[u32]| *from.choose(rng).expect("the list is not empty");
         Self {
-            initial_voters: *[1, 2, 3, 3, 3, 4, 5].choose(rng).expect("the list is not empty"),
+            initial_voters: *[1, 2, 3, 3, 3, 4, 5]
+                .choose(rng)
+                .expect("the list is not empty"),
             storm: millis(storm),
             lost: pick(rng, &[0, 0, 20, 100, 300]),
             doubled: pick(rng, &[0, 50, 200]),

@@ -151,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_property_that_finds_nothing_is_reported() {
-        let found = parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("the output is valid");
+        let found =
+            parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("the output is valid");
         assert_eq!(format_cell(&found), "votes 3, election_safety 7");
         assert_eq!(parse_probe_output("votes 3\n"), None, "the probe died");
         let mut alone = FindingsByProperty::default();

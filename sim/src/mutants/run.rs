@@ -342,7 +342,11 @@ mod tests {
         }
         let mut names = BTreeSet::new();
         for mutant in all() {
-            assert!(names.insert(mutant.name), "two mutants are named {}", mutant.name);
+            assert!(
+                names.insert(mutant.name),
+                "two mutants are named {}",
+                mutant.name
+            );
             let files: BTreeSet<&str> = mutant.patches.iter().map(|patch| patch.0).collect();
             for file in files {
                 let source = sources.iter().find(|(path, _)| path == file);

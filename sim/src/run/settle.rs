@@ -115,9 +115,12 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
 /// The revision of all replicas, if they are at the same one.
 fn common_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
     let published = world.cluster_views();
-    let mut revisions = published.values().map(|published| published.view.revision());
+    let mut revisions = published
+        .values()
+        .map(|published| published.view.revision());
     let first = revisions.next()?;
-    (published.len() == replicas_wanted && revisions.all(|revision| revision == first)).then_some(first)
+    (published.len() == replicas_wanted && revisions.all(|revision| revision == first))
+        .then_some(first)
 }
 
 /// Whether every watcher has received the last change that it selects.

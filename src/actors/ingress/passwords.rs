@@ -36,7 +36,7 @@ impl UserLists {
     pub(super) fn have_changed(&self, view: &View) -> bool {
         let mut lists = self.0.iter();
         lists.any(|(list_key, (revision_read, _))| {
-            secret(list_key).map_or(0, |secret| revision(view, &secret)) != *before
+            secret(list_key).map_or(0, |secret| revision(view, &secret)) != *revision_read
         })
     }
 

@@ -27,7 +27,10 @@ pub(crate) async fn is_removed(cluster_view: ClusterView, rpc_client: Addr<RpcCl
     let soft_state = &cluster_view.soft_state;
     // A later epoch of the same cluster counts too, because that epoch began without this node.
     let is_ours = |cluster| cluster == soft_state.cluster || soft_state.cluster.precedes(cluster);
-    let mut addresses: BTreeSet<String> = cluster_view.contacts().map(|contact| contact.address).collect();
+    let mut addresses: BTreeSet<String> = cluster_view
+        .contacts()
+        .map(|contact| contact.address)
+        .collect();
     let mut asked_addresses = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         addresses.retain(|address| asked_addresses.insert(address.clone()));

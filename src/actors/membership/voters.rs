@@ -138,7 +138,9 @@ impl Membership {
             let node = self.nodes.named(&contact.name);
             let is_superseded = node.is_some_and(|name_holder| {
                 let is_member = name_holder.contact.token.is_none();
-                is_member && name_holder.id != *id && name_holder.contact.machine_id == contact.machine_id
+                is_member
+                    && name_holder.id != *id
+                    && name_holder.contact.machine_id == contact.machine_id
             });
             let current_node = node.filter(|node| node.id == *id);
             candidates.insert(
@@ -393,7 +395,11 @@ impl Handler<InstancesGone> for Membership {
 impl Handler<ReconfigureFinished> for Membership {
     type Result = ();
 
-    fn handle(&mut self, ReconfigureFinished { change, result }: ReconfigureFinished, ctx: &mut Self::Context) {
+    fn handle(
+        &mut self,
+        ReconfigureFinished { change, result }: ReconfigureFinished,
+        ctx: &mut Self::Context,
+    ) {
         self.finish_check(ctx);
         match result {
             Ok(()) => tracing::info!(?change, "changing the membership"),

@@ -271,7 +271,8 @@ impl WorkerDesk {
         };
         // A node that has joined may renew its certificate, even after its token has expired or the secret was replaced.
         // The node must have a Node object, because otherwise no operator could see that the node exists.
-        let joined_cert = cert.filter(|cert| self.view().is_ok_and(|view| owns_node_name(&view, cert)));
+        let joined_cert =
+            cert.filter(|cert| self.view().is_ok_and(|view| owns_node_name(&view, cert)));
         let (tokens, allowed) = if let Some(cert) = joined_cert {
             (JoinTokens::new(&secret), Allowed::from(cert))
         } else {

@@ -287,7 +287,8 @@ impl RpcClient {
             self.retired
                 .extend(channel.map(|channel| (channel.attempt, channel)));
         }
-        self.retired.retain(|_, channel| channel.has_waiting_caller());
+        self.retired
+            .retain(|_, channel| channel.has_waiting_caller());
     }
 }
 

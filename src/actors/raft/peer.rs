@@ -498,7 +498,8 @@ impl RaftPeer {
         let (role, term) = (member.raft.role(), member.raft.term());
         let own_term_applied = role == Role::Leader && member.applied_term == term;
         let leading_term = own_term_applied.then_some(term);
-        let has_lost_leadership = member.leading_term.is_some() && member.leading_term != leading_term;
+        let has_lost_leadership =
+            member.leading_term.is_some() && member.leading_term != leading_term;
         let has_become_leader = leading_term.is_some() && member.leading_term != leading_term;
         member.leading_term = leading_term;
         let soft_state = SoftState {

@@ -169,7 +169,11 @@ impl Registry {
 
     /// Makes the name `image` refer to a manifest, in the whole cluster. All blobs that the manifest refers to must be on
     /// this node. Returns only when the blobs have been copied, so that the image would survive the loss of this node.
-    pub async fn publish_image(self: &Rc<Self>, image: String, digest: Digest) -> Result<(), Status> {
+    pub async fn publish_image(
+        self: &Rc<Self>,
+        image: String,
+        digest: Digest,
+    ) -> Result<(), Status> {
         let (mut blobs, mut unread) = (BTreeSet::from([digest.clone()]), vec![digest.clone()]);
         while let Some(next) = unread.pop() {
             let references = referenced_digests(&image, &self.manifest(&next).await?);

@@ -289,7 +289,8 @@ fn endpoint_groups<'a>(
     };
     let group = |slice: &&'a Slice| {
         let endpoints = slice.endpoints.iter().flatten();
-        let usable = endpoints.filter(|endpoint| is_ready(endpoint) || is_terminating_and_serving(endpoint));
+        let usable =
+            endpoints.filter(|endpoint| is_ready(endpoint) || is_terminating_and_serving(endpoint));
         let with_addresses = usable.filter_map(|endpoint| {
             let address = endpoint.addresses.first()?.parse().ok()?;
             fits(endpoint).then_some((address, endpoint))
@@ -398,17 +399,21 @@ fn headless_endpoints(slices: &[&Slice]) -> Vec<DnsEndpoint> {
             let address = endpoint.addresses.first();
             if let Some(address) = address.and_then(|text| text.parse().ok()) {
                 let key = (address, endpoint.hostname.clone());
-                ports_by_endpoint.entry(key).or_default().push(ports.clone());
+                ports_by_endpoint
+                    .entry(key)
+                    .or_default()
+                    .push(ports.clone());
             }
         }
     }
     let ports_by_endpoint = ports_by_endpoint.into_iter();
-    ports_by_endpoint.map(|((address, hostname), ports)| DnsEndpoint {
-        address,
-        hostname,
-        ports,
-    })
-    .collect()
+    ports_by_endpoint
+        .map(|((address, hostname), ports)| DnsEndpoint {
+            address,
+            hostname,
+            ports,
+        })
+        .collect()
 }
 
 /// Only ports with a name are in DNS.

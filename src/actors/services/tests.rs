@@ -113,7 +113,10 @@ fn endpointslice_many_ips_and_endpointslice_many_ports() {
         manual_slice(&["10.42.2.3"], &[("http", 9090)]),
     ];
     let merged_lines = lines(&routes(&plain, &[&slices[0], &slices[1]], &location()));
-    assert_eq!(merged_lines, ["10.43.0.20:80 10.42.1.2:8080 10.42.2.3:9090"]);
+    assert_eq!(
+        merged_lines,
+        ["10.43.0.20:80 10.42.1.2:8080 10.42.2.3:9090"]
+    );
     let ports = json!([{"name": "a", "port": 80}, {"name": "b", "port": 81}]);
     let two_ports = service(json!({ "ports": ports }));
     let slice = manual_slice(&["10.42.1.2"], &[("a", 8080), ("b", 9090)]);
@@ -169,7 +172,10 @@ fn service_tcp_udp_same_port() {
             .map(|binding| binding.protocol)
             .collect::<Vec<_>>()
     };
-    assert_eq!(protocols_of(json!([tcp, udp])), [Protocol::Tcp, Protocol::Udp]);
+    assert_eq!(
+        protocols_of(json!([tcp, udp])),
+        [Protocol::Tcp, Protocol::Udp]
+    );
     assert_eq!(protocols_of(json!([tcp])), [Protocol::Tcp]);
     assert_eq!(protocols_of(json!([udp])), [Protocol::Udp]);
 }

@@ -177,7 +177,10 @@ impl TestCluster {
             count => Err(count),
         })
         .await;
-        assert!(!creating.is_finished(), "the request should still be waiting");
+        assert!(
+            !creating.is_finished(),
+            "the request should still be waiting"
+        );
         creating
     }
 
@@ -257,7 +260,10 @@ async fn a_delete_is_answered_though_its_object_is_gone_already() {
         other => Err(other),
     })
     .await;
-    assert!(!deleting.is_finished(), "the request should still be waiting");
+    assert!(
+        !deleting.is_finished(),
+        "the request should still be waiting"
+    );
     assert!(
         cluster
             .leader

@@ -188,7 +188,11 @@ async fn a_bootstrap_interrupted_while_loading_claims_nothing() {
     eventually("the seed joins", || epoch(&restarted) == Some(0)).await;
     bucket.delay.set(Duration::ZERO);
     sleep(Duration::from_secs(60)).await;
-    assert_eq!(bucket.names("generations/").len(), 1, "expected no new claim");
+    assert_eq!(
+        bucket.names("generations/").len(),
+        1,
+        "expected no new claim"
+    );
 }
 
 /// Starts a cluster whose first node has no archive. Then kills that node, so that a node with an archive leads.

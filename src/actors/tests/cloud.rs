@@ -153,7 +153,11 @@ async fn last_node_recovers_once_the_cloud_says_that_all_others_are_gone() {
     ] {
         *cloud.0.borrow_mut() = response;
         sleep(TIMEOUT).await;
-        assert_eq!(epoch(&hosts[0]), 0, "recovered although a node may be alive");
+        assert_eq!(
+            epoch(&hosts[0]),
+            0,
+            "recovered although a node may be alive"
+        );
     }
     *cloud.0.borrow_mut() = Ok(machine_ids(&[2, 3]));
     eventually("a new epoch", || epoch(&hosts[0]) == 1).await;
@@ -280,9 +284,15 @@ async fn a_surviving_node_restarts_the_machines_that_the_cloud_evicted() {
     let leader = usize::from(hosts[1].leads());
     let leader = lose_machine(&mut hosts, leader);
     sleep(TIMEOUT / 2).await;
-    assert!(!are_all_running(), "the node should first wait for a leader");
+    assert!(
+        !are_all_running(),
+        "the node should first wait for a leader"
+    );
     sleep(TIMEOUT * 2).await;
-    assert!(are_all_running(), "the last node should restart the machine");
+    assert!(
+        are_all_running(),
+        "the last node should restart the machine"
+    );
     // The cloud has restarted the machines. Start their nodes, so that the cluster can recover.
     for number in [follower, leader] {
         let mut options = options(number);

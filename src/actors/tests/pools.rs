@@ -112,7 +112,11 @@ async fn a_machine_starts_for_a_pending_pod_stops_when_idle_and_its_cost_is_coun
     sleep(IDLE_TIMEOUT * 2).await;
     let pod = client.get(&format!("{PODS}/large")).await.unwrap();
     assert_eq!(pod["spec"]["nodeName"], "n2");
-    assert_eq!(cloud.power.get(), Power::On, "should be on while a pod runs");
+    assert_eq!(
+        cloud.power.get(),
+        Power::On,
+        "should be on while a pod runs"
+    );
 
     let force_delete_path = format!("{PODS}/large?gracePeriodSeconds=0");
     client.delete(&force_delete_path).await.unwrap();

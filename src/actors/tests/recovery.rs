@@ -507,7 +507,10 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
     );
 
     let recovered = recover_without(&client, &["n2", "n3"]).await;
-    assert_eq!(recovered["record"]["winner"], "n1", "a voter should win a tie");
+    assert_eq!(
+        recovered["record"]["winner"], "n1",
+        "a voter should win a tie"
+    );
     assert_eq!(recovered["record"]["coordinator"], "n5");
     write(&client, "after").await;
     wait_for_voters(&client, 3).await;
@@ -521,7 +524,11 @@ async fn survivors_follow_the_winner_even_if_another_node_coordinates() {
             })
         })
         .await;
-        assert_eq!(*host.node.ended.borrow(), None, "the node should keep running");
+        assert_eq!(
+            *host.node.ended.borrow(),
+            None,
+            "the node should keep running"
+        );
         let list = host.client(&wires).get(CONFIG_MAPS).await.unwrap();
         assert_eq!(list["items"].as_array().unwrap().len(), 3);
     }

@@ -358,7 +358,11 @@ async fn the_archive_of_a_cluster_with_other_seeds_is_not_restored() {
     assert_eq!(saved.last().unwrap().1.epoch, 1);
     let first = saved.iter().filter(|(_, header)| header.epoch == 0);
     let late = first.filter(|(_, header)| header.revision >= written);
-    assert_eq!(late.count(), 0, "the first cluster should have stopped saving");
+    assert_eq!(
+        late.count(),
+        0,
+        "the first cluster should have stopped saving"
+    );
     let request = json!({"dead": ["n2", "n3"]});
     let mut hosts = hosts;
     hosts.truncate(1);
@@ -392,7 +396,11 @@ async fn no_restore_begins_while_the_cluster_is_running() {
     sleep(Duration::from_secs(60)).await;
     assert_eq!(epoch(&other), None);
     assert!(hosts.iter().all(|host| epoch(host) == Some(0)));
-    assert_eq!(bucket.names("generations/").len(), 1, "expected no new claim");
+    assert_eq!(
+        bucket.names("generations/").len(),
+        1,
+        "expected no new claim"
+    );
 }
 
 /// All seeds are lost. A standby that is not a seed survives, and its state may be newer than the archive's state.

@@ -285,7 +285,11 @@ async fn stolen_worker_reads_only_what_its_pods_may_read() {
     let frames = frames();
     let tried = frames.iter().map(|(frame, _)| variant(frame));
     let tried: BTreeSet<_> = tried.chain(["Call".to_owned()]).collect();
-    assert_eq!(tried, variants::<FromDialler>(), "every frame should be tested");
+    assert_eq!(
+        tried,
+        variants::<FromDialler>(),
+        "every frame should be tested"
+    );
     for (frame, expected) in frames {
         let connection = dial(&*thief, &peer_address(1), None).await.unwrap();
         assert_eq!(is_answered(connection, &frame).await, expected, "{frame:?}");

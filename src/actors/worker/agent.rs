@@ -526,7 +526,8 @@ impl NodeAgent {
 }
 
 fn encode_report(report: &Report) -> PodReport {
-    let mut status = serde_json::to_value(&report.status).expect("serialising a status cannot fail");
+    let mut status =
+        serde_json::to_value(&report.status).expect("serialising a status cannot fail");
     if let Some(resources) = &report.resources {
         status["allocatedResources"] = json!(resources.requests);
         status["resources"] = json!(resources);

@@ -130,7 +130,10 @@ impl Moves {
         let key = ObjectKey::new(text(&claim.namespace), text(&claim.name));
         let moves = self.clone();
         let job = format!("fetch {key} {move_id}");
-        self.spawn_once(job, async move { moves.fetch_until_done(&key, move_id).await });
+        self.spawn_once(
+            job,
+            async move { moves.fetch_until_done(&key, move_id).await },
+        );
     }
 
     fn stores(&self) -> Result<(&dyn Objects, &VolumeStore), String> {
@@ -239,7 +242,10 @@ impl Moves {
         let containers = inventory.containers.iter();
         Ok(containers.map(|container| &container.pod).any(|pod| {
             let stored_pod = read::<Pod>(view, &format!("pods/{}/{}", pod.namespace, pod.name));
-            stored_pod.and_then(|stored_pod| stored_pod.metadata.uid).as_deref() != Some(&*pod.uid)
+            stored_pod
+                .and_then(|stored_pod| stored_pod.metadata.uid)
+                .as_deref()
+                != Some(&*pod.uid)
         }))
     }
 

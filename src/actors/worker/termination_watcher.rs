@@ -290,7 +290,10 @@ mod tests {
         TerminationWatcher::new(Rc::new(FakeCloud(response.clone())), collaborators).start();
         let sleep = || tokio::time::sleep(Duration::from_secs(5));
         sleep().await;
-        assert!(announcements.try_recv().is_err(), "expected no announcement");
+        assert!(
+            announcements.try_recv().is_err(),
+            "expected no announcement"
+        );
         response.borrow_mut().0 = Ok(Some(Termination::AtRisk));
         sleep().await;
         assert_eq!(leave_messages.try_recv(), Ok(Leaving::AtRisk));
@@ -301,11 +304,19 @@ mod tests {
         assert_eq!(announcements.recv().await, Some(Some(deadline)));
         assert!(started_at.elapsed() <= Duration::from_millis(POLL_INTERVAL_MS));
         sleep().await;
-        assert_eq!(response.borrow().1, 0, "acknowledged although pods are left");
+        assert_eq!(
+            response.borrow().1,
+            0,
+            "acknowledged although pods are left"
+        );
         *is_voter.borrow_mut() = true;
         *drained.borrow_mut() = true;
         sleep().await;
-        assert_eq!(response.borrow().1, 0, "acknowledged although the node votes");
+        assert_eq!(
+            response.borrow().1,
+            0,
+            "acknowledged although the node votes"
+        );
         *is_voter.borrow_mut() = false;
         sleep().await;
         assert_eq!(response.borrow().1, 1, "expected one acknowledgement");

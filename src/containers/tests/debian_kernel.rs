@@ -123,7 +123,10 @@ mod debian_kernel {
         let script = "mount -t tmpfs none /tmp && mknod /tmp/log c 1 11 && echo made
             (: >/tmp/log) 2>/dev/null && echo opened
             mknod /tmp/null c 1 3 && echo x >/tmp/null && echo written";
-        assert_eq!(node.run("admin", &with_sys_admin(script)).1, "made\nwritten\n");
+        assert_eq!(
+            node.run("admin", &with_sys_admin(script)).1,
+            "made\nwritten\n"
+        );
         assert_eq!(read_cgroup_file(&node, "admin/cgroup.type"), "domain");
         let privileged = ContainerDescription {
             privileged: true,

@@ -133,7 +133,9 @@ impl Rollout<'_> {
         }
         let annotated = annotation(set, MAX_REPLICAS).and_then(|max| max.parse::<i32>().ok());
         let old_max_total = annotated.filter(|max| *max > 0);
-        let Some(old_max_total) = old_max_total.or_else(|| self.deployment.status.as_ref()?.replicas) else {
+        let Some(old_max_total) =
+            old_max_total.or_else(|| self.deployment.status.as_ref()?.replicas)
+        else {
             return 0;
         };
         let (size, max_total, old_max_total) = (

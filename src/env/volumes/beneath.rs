@@ -134,7 +134,10 @@ mod tests {
         let lookup = |relative_path: &str| resolve(&root, relative_path, 0o750);
         assert_eq!(lookup("within").unwrap(), root.join("a/real"));
         assert_eq!(lookup("file").unwrap(), root.join("file"));
-        assert_eq!(lookup("within/./new//b").unwrap(), root.join("a/real/new/b"));
+        assert_eq!(
+            lookup("within/./new//b").unwrap(),
+            root.join("a/real/new/b")
+        );
         let made = fs::metadata(root.join("a/real/new/b")).unwrap();
         assert_eq!(made.permissions().mode() & 0o7777, 0o750);
         for outside in [

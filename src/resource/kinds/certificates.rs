@@ -129,7 +129,7 @@ pub(super) const POD_REQUEST: Kind = Kind {
                 ensure_object(object, "spec"),
                 "maxExpirationSeconds",
                 86_400,
-            )
+            );
         },
         validate: certificates::pod_request,
         validate_update: |new, current, causes| {

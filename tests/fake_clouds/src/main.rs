@@ -43,9 +43,10 @@ fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Byt
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [machine, folder] = <[String; 2]>::try_from(arguments).expect("usage: fake_clouds MACHINE FOLDER");
-    let listener =
-        std::net::TcpListener::bind("169.254.169.254:80").expect("the metadata address should be free");
+    let [machine, folder] =
+        <[String; 2]>::try_from(arguments).expect("usage: fake_clouds MACHINE FOLDER");
+    let listener = std::net::TcpListener::bind("169.254.169.254:80")
+        .expect("the metadata address should be free");
     let state = State {
         has_no_identity: true,
         ..State::default()

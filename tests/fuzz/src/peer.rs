@@ -65,7 +65,10 @@ async fn stream_with(pieces: &[&[u8]]) -> DuplexStream {
     // Enough capacity for the data and for the responses.
     let (local, mut remote) = duplex(bytes + 1);
     for piece in pieces {
-        remote.write_all(piece).await.expect("the buffer holds all pieces");
+        remote
+            .write_all(piece)
+            .await
+            .expect("the buffer holds all pieces");
     }
     local
 }

@@ -23,7 +23,10 @@ pub fn run(data: &[u8]) {
         if let Ok(claims) = serde_json::from_slice::<Claims>(&claims) {
             let now = Timestamp::from_second(1_800_000_000).unwrap();
             let user = claims.user(&Store::new().view(), now);
-            assert!(user.is_err(), "a token without an account was accepted: {user:?}");
+            assert!(
+                user.is_err(),
+                "a token without an account was accepted: {user:?}"
+            );
         }
         return;
     }

@@ -336,7 +336,8 @@ mod tests {
         let Payload::Command(bytes) = put(9, "z").payload else {
             unreachable!("a command was put")
         };
-        diverged.store
+        diverged
+            .store
             .apply(&Command::decode(&bytes).expect("the test encoded these bytes"));
         let verdict = apply_on_second_peer(&mut state, &mut diverged, &put(2, "x"), &history);
         assert!(violation_text(verdict).contains("entry 2 came to"));
@@ -354,7 +355,8 @@ mod tests {
             data: machine.store.snapshot().encode(),
         };
         let check_snapshot = |snapshot: &Snapshot| {
-            let restored = StateMachine::restore(PEER, snapshot).expect("the test encoded these bytes");
+            let restored =
+                StateMachine::restore(PEER, snapshot).expect("the test encoded these bytes");
             state.compare_restored(PEER, &restored.store, snapshot, &history)
         };
         assert_eq!(check_snapshot(&snapshot(3)), Ok(()));
@@ -369,7 +371,9 @@ mod tests {
             configuration: super::super::fixtures::voters(&[7]),
             ..snapshot(3)
         };
-        assert!(violation_text(check_snapshot(&wrong_configuration)).contains("another configuration"));
+        assert!(
+            violation_text(check_snapshot(&wrong_configuration)).contains("another configuration")
+        );
         let truncated = Snapshot {
             data: Bytes::from_static(b"half"),
             ..snapshot(3)

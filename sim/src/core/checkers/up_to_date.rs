@@ -25,13 +25,17 @@ impl UpToDate {
                     self.candidate_log_ends.entry(key).or_insert(own_log_end);
                 }
                 Message::VoteReply { granted: true } => {
-                    let candidate_log_end = self.candidate_log_ends.get(&(envelope.to, envelope.term));
-                    ensure(candidate_log_end.is_some_and(|end| *end >= own_log_end), || {
-                        let (voter, to) = (step.peer.0, envelope.to.0);
-                        format!(
-                            "n{voter} has {own_log_end:?} and votes for n{to}, which has {candidate_log_end:?}"
-                        )
-                    })?;
+                    let candidate_log_end =
+                        self.candidate_log_ends.get(&(envelope.to, envelope.term));
+                    ensure(
+                        candidate_log_end.is_some_and(|end| *end >= own_log_end),
+                        || {
+                            let (voter, to) = (step.peer.0, envelope.to.0);
+                            format!(
+                                "n{voter} has {own_log_end:?} and votes for n{to}, which has {candidate_log_end:?}"
+                            )
+                        },
+                    )?;
                 }
                 _ => {}
             }

@@ -12,7 +12,7 @@ use super::steps::wait_for_cluster;
 use super::until;
 use crate::world::{DriverAction, Plan, World};
 
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "claim: interrupted by a leader",
     "claim: its founder died",
     "fault: cut-off",
@@ -83,6 +83,6 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (header.epoch == 0 && header.revision > claimed_at).then_some(())
     })
     .await;
-    world.count(COVERS[usize::from(founder_dies)], 1);
+    world.count(REQUIRED_COVERAGE[usize::from(founder_dies)], 1);
     Ok(())
 }

@@ -26,7 +26,7 @@ const DELETED_IN_BACKGROUND: &str = "client: Deployment deleted in the storm, in
 const DELETED_IN_FOREGROUND: &str = "client: Deployment deleted in the storm, in the foreground";
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",

@@ -19,7 +19,7 @@ use crate::clients::CONFIG_MAPS;
 use crate::world::edges::START_SECONDS;
 use crate::world::{DriverAction, Plan, World};
 
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "restore: of a snapshot",
     "restore: of an older one, the newest being damaged",
     "restore: with new machines",
@@ -93,7 +93,9 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let began = bring_back(&world, with_machines).await;
     let record = wait_for_restore(&world).await;
     let served_at = world.elapsed();
-    let revision = record["revision"].as_u64().ok_or("the restore record has no revision")?;
+    let revision = record["revision"]
+        .as_u64()
+        .ok_or("the restore record has no revision")?;
     let excused = world.acknowledged().excuse(revision, EPOCH_1_START);
     let age = age_at(&record, &snapshots, lost_at)?;
     world.note(&format!(
@@ -122,10 +124,10 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 fn count_coverage(world: &World, with_machines: bool, damages_snapshot: bool) {
-    world.count(COVERS[0], 1);
-    world.count(COVERS[1], u64::from(damages_snapshot));
-    world.count(COVERS[2], u64::from(with_machines));
-    world.count(COVERS[3], u64::from(!with_machines));
+    world.count(REQUIRED_COVERAGE[0], 1);
+    world.count(REQUIRED_COVERAGE[1], u64::from(damages_snapshot));
+    world.count(REQUIRED_COVERAGE[2], u64::from(with_machines));
+    world.count(REQUIRED_COVERAGE[3], u64::from(!with_machines));
 }
 
 /// Headers of all readable snapshots, by name.

@@ -49,8 +49,8 @@ async fn evict(world: World, is_announced: bool) -> turmoil::Result {
         let next_eviction_at = tokio::time::Instant::now() + EVICTION_INTERVAL;
         let current_leader = until(&world, "a leader", async || leader(&world)).await;
         let voters = voters(&world, &current_leader)?;
-        let chosen =
-            usize::try_from(world.random_range(0..=VOTERS as u64 - 1)).expect("a small index fits into usize");
+        let chosen = usize::try_from(world.random_range(0..=VOTERS as u64 - 1))
+            .expect("a small index fits into usize");
         let lost = voters[chosen].clone();
         if !keeps_majority_without(&world, &lost) {
             return Err(format!("eviction {turn}, of {lost}, would destroy the quorum").into());

@@ -53,7 +53,7 @@ const EVICTION_REFUSED: &str = "client: eviction refused";
 const PREEMPTED: &str = "pods: preempted";
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
@@ -74,7 +74,10 @@ pub(super) fn plan(seed: u64) -> Plan {
             seed,
             &Shape::storm(u8::try_from(machines).expect("there are at most six machines")),
         ),
-        ..Plan::of(seed, usize::try_from(machines).expect("there are at most six machines"))
+        ..Plan::of(
+            seed,
+            usize::try_from(machines).expect("there are at most six machines"),
+        )
     }
 }
 
@@ -201,7 +204,8 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
         let Some(last_index) = ready.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a small index fits into usize");
+        let chosen = usize::try_from(world.random_range(0..=last_index as u64))
+            .expect("a small index fits into usize");
         let name = ready[chosen]["metadata"]["name"]
             .as_str()
             .expect("every pod has a name")

@@ -31,7 +31,7 @@ const LARGE_BYTES: usize = 1_000_000;
 const NESTING_LEVELS: [usize; 2] = [60, 60_000];
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "greedy: large object",
     "greedy: deep patch",
     "greedy: long patch",

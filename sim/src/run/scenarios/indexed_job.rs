@@ -21,9 +21,9 @@ const EVICTED: &str = "job: pod evicted";
 const RETRY_EVICTED: &str = "job: pod evicted in its last attempt";
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &["fault: lose", "raft: election_won", PODS_LOST];
+pub(super) const REQUIRED_COVERAGE: &[&str] = &["fault: lose", "raft: election_won", PODS_LOST];
 
-/// Like [`COVERS`], for a batch of [`play_storm`] runs.
+/// Like [`REQUIRED_COVERAGE`], for a batch of [`play_storm`] runs.
 pub(super) const STORM_COVERS: &[&str] = &[
     "fault: lose",
     "fault: restart",
@@ -69,7 +69,8 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
         let chosen = world.random_range(0..=machines.len() as u64 - 1);
-        let lost = machines[usize::try_from(chosen).expect("a small index fits into usize")].clone();
+        let lost =
+            machines[usize::try_from(chosen).expect("a small index fits into usize")].clone();
         let running = world.machine(&lost).running_pods().len() as u64;
         world.count(PODS_LOST, running);
         world.inflict(DriverAction::LoseMachine(lost.clone()));
@@ -181,7 +182,8 @@ async fn keep_evicting(world: World) {
         let Some(last_index) = running.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=last_index as u64)).expect("a small index fits into usize");
+        let chosen = usize::try_from(world.random_range(0..=last_index as u64))
+            .expect("a small index fits into usize");
         let metadata = &running[chosen]["metadata"];
         let name = metadata["name"].as_str().expect("every pod has a name");
         // Without the precondition a delayed request could evict a pod that has failed meanwhile. Whether that failure
@@ -214,7 +216,9 @@ async fn run_programs(world: World, exits: Exits) {
             let now = machine.clock().wall();
             let running = machine.running_containers();
             let chosen = world.random_range(0..=3);
-            let Some(id) = running.get(usize::try_from(chosen).expect("a small index fits into usize")) else {
+            let Some(id) =
+                running.get(usize::try_from(chosen).expect("a small index fits into usize"))
+            else {
                 continue;
             };
             machine.with(|contents| {

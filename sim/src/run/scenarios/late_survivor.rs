@@ -16,7 +16,7 @@ use super::until;
 use crate::checkers::initial_states;
 use crate::world::{DriverAction, Plan, World};
 
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "late survivor: recovered from",
     "late survivor: given up",
     "fault: lose",
@@ -70,14 +70,16 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
         world.measure_recovery();
         let record = wait_for_restore(&world).await;
-        let revision = record["revision"].as_u64().ok_or("the restore has no revision")?;
+        let revision = record["revision"]
+            .as_u64()
+            .ok_or("the restore has no revision")?;
         world.acknowledged().excuse(revision, EPOCH_1_START);
         world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
     } else {
         recover_from_standby(&world).await?;
     }
     if is_after_snapshot {
-        world.count(COVERS[usize::from(should_give_up)], 1);
+        world.count(REQUIRED_COVERAGE[usize::from(should_give_up)], 1);
     }
     Ok(())
 }

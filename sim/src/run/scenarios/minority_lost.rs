@@ -9,7 +9,7 @@ use super::until;
 use crate::world::{DriverAction, Plan, World};
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "minority: two voters at once",
     "minority: with the leader",
     "minority: two replaced in one change",
@@ -74,9 +74,9 @@ async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
     let (old_voters, old_leader) = (voters(world).await, leader(world));
     let lost_voters = lost.iter().filter(|name| old_voters.contains(name)).count();
     let changes_before = joint_changes(world);
-    world.count(COVERS[0], u64::from(lost_voters > 1));
+    world.count(REQUIRED_COVERAGE[0], u64::from(lost_voters > 1));
     world.count(
-        COVERS[1],
+        REQUIRED_COVERAGE[1],
         u64::from(old_leader.is_some_and(|old_leader| lost.contains(&old_leader))),
     );
     for name in lost {
@@ -99,7 +99,7 @@ async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
             .count();
         wait_for_voter_count(world, remaining.min(VOTERS)).await;
         world.count(
-            COVERS[2],
+            REQUIRED_COVERAGE[2],
             u64::from(joint_changes(world) == changes_before + 1),
         );
     }

@@ -104,13 +104,13 @@ pub const ALL: &[Scenario] = &[
         greedy_client,
         3,
         "a client sends the largest allowed requests, and larger ones; other clients do not notice",
-        greedy_client::COVERS
+        greedy_client::REQUIRED_COVERAGE
     ),
     Scenario {
         name: "services",
         about: "a Service leads to its pods from every node, also while a machine vanishes and while another is evicted",
         plan: services::plan,
-        covers: services::COVERS,
+        covers: services::REQUIRED_COVERAGE,
         play: |world| Box::pin(services::play(world)),
     },
     scenario!(
@@ -149,7 +149,7 @@ pub const ALL: &[Scenario] = &[
         indexed_job,
         4,
         "an Indexed Job while machines vanish: each index ends as its policy says, and no pod is left",
-        indexed_job::COVERS
+        indexed_job::REQUIRED_COVERAGE
     ),
     Scenario {
         name: "job_storm",
@@ -174,7 +174,7 @@ pub const ALL: &[Scenario] = &[
         name: "minority_lost",
         about: "five voters in three zones; a zone vanishes, then two voters; standbys replace them",
         plan: minority_lost::plan,
-        covers: minority_lost::COVERS,
+        covers: minority_lost::REQUIRED_COVERAGE,
         play: |world| Box::pin(minority_lost::play(world)),
     },
     Scenario {
@@ -231,28 +231,28 @@ pub const ALL: &[Scenario] = &[
         name: "everything_lost",
         about: "every process dies at once, with its machine or without; a snapshot and manifests bring the cluster back",
         plan: everything_lost::plan,
-        covers: everything_lost::COVERS,
+        covers: everything_lost::REQUIRED_COVERAGE,
         play: |world| Box::pin(everything_lost::play(world)),
     },
     Scenario {
         name: "abandoned_claim",
         about: "the only seed restarts, cut off from its cluster, and claims an epoch; the claim must have no effect",
         plan: abandoned_claim::plan,
-        covers: abandoned_claim::COVERS,
+        covers: abandoned_claim::REQUIRED_COVERAGE,
         play: |world| Box::pin(abandoned_claim::play(world)),
     },
     Scenario {
         name: "late_survivor",
         about: "only a standby survives that the newest snapshot does not mention; no cluster may form without it",
         plan: late_survivor::plan,
-        covers: late_survivor::COVERS,
+        covers: late_survivor::REQUIRED_COVERAGE,
         play: |world| Box::pin(late_survivor::play(world)),
     },
     Scenario {
         name: "spot_storm",
         about: "a minute of random faults on 5 to 10 machines; they never disable a majority of the voters",
         plan: spot_storm::plan,
-        covers: spot_storm::COVERS,
+        covers: spot_storm::REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {
@@ -266,21 +266,21 @@ pub const ALL: &[Scenario] = &[
         name: "tls_storm",
         about: "a minute of faults with real TLS, workers that lie, and a user and a worker who are revoked",
         plan: tls_storm::plan,
-        covers: tls_storm::COVERS,
+        covers: tls_storm::REQUIRED_COVERAGE,
         play: |world| Box::pin(tls_storm::play(world)),
     },
     Scenario {
         name: "full_house",
         about: "full machines: evictions before and in a storm, and more important pods; budget and quota hold, and preemption ends",
         plan: full_house::plan,
-        covers: full_house::COVERS,
+        covers: full_house::REQUIRED_COVERAGE,
         play: |world| Box::pin(full_house::play(world)),
     },
     Scenario {
         name: "deleted_owners",
         about: "Deployments are deleted in a storm: their ReplicaSets and pods go, and those of another one stay",
         plan: full_house::plan,
-        covers: deleted_owners::COVERS,
+        covers: deleted_owners::REQUIRED_COVERAGE,
         play: |world| Box::pin(deleted_owners::play(world)),
     },
     Scenario {
@@ -306,14 +306,14 @@ pub const ALL: &[Scenario] = &[
         name: "unique_pods",
         about: "unique pods during faults of up to a minute: stopped, replaced, and none ever runs twice",
         plan: unique_pods::plan,
-        covers: unique_pods::COVERS,
+        covers: unique_pods::REQUIRED_COVERAGE,
         play: |world| Box::pin(unique_pods::play(world)),
     },
     Scenario {
         name: "unique_over",
         about: "unique pods during a recovery, or a restore from an older snapshot: none ever runs twice",
         plan: unique_over::plan,
-        covers: unique_over::COVERS,
+        covers: unique_over::REQUIRED_COVERAGE,
         play: |world| Box::pin(unique_over::play(world)),
     },
     Scenario {

@@ -67,7 +67,9 @@ async fn check_pod_counts(world: World, api: Client, lost_pods_max: usize) {
         if let Ok(pods) = pods(&api).await {
             let ready = pods.iter().filter(|pod| is_ready(pod)).count();
             if ready + MAX_UNAVAILABLE + lost_pods_max < PODS {
-                world.report_broken(format!("only {ready} of {PODS} pods are ready in a rollout"));
+                world.report_broken(format!(
+                    "only {ready} of {PODS} pods are ready in a rollout"
+                ));
             }
         }
         if let Ok(sets) = items(&api, REPLICA_SETS).await {

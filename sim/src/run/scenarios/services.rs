@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 
 const REQUESTS_COUNTER: &str = "services: requests during an eviction";
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "services: endpoints found right",
     "policies: pairs of pods kept apart",

@@ -29,7 +29,7 @@ const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 10;
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
@@ -65,7 +65,7 @@ pub(super) const COVERS: &[&str] = &[
     "client: conflict",
 ];
 
-/// Like [`COVERS`], for a batch with termination notices.
+/// Like [`REQUIRED_COVERAGE`], for a batch with termination notices.
 pub(super) const NOTICED_COVERS: &[&str] = &[
     "fault: notice",
     "fault: lose",
@@ -83,7 +83,7 @@ pub(super) const NOTICED_COVERS: &[&str] = &[
     "membership: promotion",
 ];
 
-/// Like [`COVERS`], for a batch with a pod network.
+/// Like [`REQUIRED_COVERAGE`], for a batch with a pod network.
 pub(super) const NETWORK_COVERS: &[&str] = &[
     "fault: lose",
     "fault: restart",
@@ -118,7 +118,10 @@ fn storm_plan(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
     Plan {
         limit,
         schedule: draw(seed, &shape),
-        ..Plan::of(seed, usize::try_from(machines).expect("the count is at most ten"))
+        ..Plan::of(
+            seed,
+            usize::try_from(machines).expect("the count is at most ten"),
+        )
     }
 }
 

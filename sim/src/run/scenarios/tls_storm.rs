@@ -29,7 +29,7 @@ const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
 const REFUSED_COUNTER: &str = "client: revoked and refused";
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
@@ -155,7 +155,8 @@ async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
 async fn check_for_forgeries(world: World) {
     let mut before = kagero::store::Store::new().view();
     loop {
-        if let Some(published) = leader(&world).and_then(|name| world.cluster_views().remove(&name)) {
+        if let Some(published) = leader(&world).and_then(|name| world.cluster_views().remove(&name))
+        {
             if let Err(forgery) = forged::check(&before, &published.view) {
                 world.report_broken(forgery.to_string());
             }

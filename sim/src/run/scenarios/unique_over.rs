@@ -17,7 +17,7 @@ use super::until;
 use crate::world::{DriverAction, Plan, World};
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "client: unique pod deleted",
     "unique: recovery",
     "unique: recovery while a machine declared dead still runs",
@@ -98,8 +98,8 @@ async fn lose_majority(world: &World) -> turmoil::Result {
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     bring_back(world, &others, is_first_alive);
-    world.count(COVERS[1], 1);
-    world.count(COVERS[2], u64::from(is_first_alive));
+    world.count(REQUIRED_COVERAGE[1], 1);
+    world.count(REQUIRED_COVERAGE[2], u64::from(is_first_alive));
     Ok(())
 }
 
@@ -123,12 +123,14 @@ async fn lose_everything(world: &World) -> turmoil::Result {
     world.measure_disaster();
     world.measure_recovery();
     let record = wait_for_restore(world).await;
-    let revision = record["revision"].as_u64().ok_or("the restore has no revision")?;
+    let revision = record["revision"]
+        .as_u64()
+        .ok_or("the restore has no revision")?;
     world.acknowledged().excuse(revision, EPOCH_1_START);
     world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
     world.inflict(DriverAction::Heal(cut_off_worker));
-    world.count(COVERS[3], 1);
-    world.count(COVERS[4], u64::from(has_moved));
+    world.count(REQUIRED_COVERAGE[3], 1);
+    world.count(REQUIRED_COVERAGE[4], u64::from(has_moved));
     Ok(())
 }
 

@@ -27,7 +27,7 @@ const DELETE_DELAY_MS: (u64, u64) = (2_000, 20_000);
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const COVERS: &[&str] = &[
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
@@ -55,7 +55,10 @@ pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         limit: TIME_LIMIT,
         schedule: draw(seed, &shape),
-        ..Plan::of(seed, usize::try_from(machines).expect("the count is at most seven"))
+        ..Plan::of(
+            seed,
+            usize::try_from(machines).expect("the count is at most seven"),
+        )
     }
 }
 

@@ -244,10 +244,16 @@ impl Injector {
         now: Duration,
         world: &World,
     ) -> Option<DriverAction> {
-        let (machine, downtime) = (notice_fault.victims.first().to_owned(), notice_fault.downtime);
+        let (machine, downtime) = (
+            notice_fault.victims.first().to_owned(),
+            notice_fault.downtime,
+        );
         if !self.can_inject(Fault::Lose, &machine, world) {
             let ends_at = now + EVICT_RETRY_DELAY;
-            self.active.push(ActiveFault { ends_at, ..notice_fault });
+            self.active.push(ActiveFault {
+                ends_at,
+                ..notice_fault
+            });
             return None;
         }
         let role = role_name(&machine, world);
@@ -365,7 +371,9 @@ fn notice_period(planned: &Planned, seed: u64) -> Option<Duration> {
         Fault::Notice(0) => {
             let seed = seed ^ LATE_NOTICE_STREAM ^ planned.at_ms.rotate_left(32);
             let mut rng = StdRng::seed_from_u64(seed);
-            Some(millis(rng.random_range(LATE_NOTICE_MS.0..=LATE_NOTICE_MS.1)))
+            Some(millis(
+                rng.random_range(LATE_NOTICE_MS.0..=LATE_NOTICE_MS.1),
+            ))
         }
         Fault::Notice(seconds) => Some(Duration::from_secs(seconds.into())),
         _ => None,
@@ -431,8 +439,14 @@ mod tests {
             let schedule: Schedule = "700 notice:0 machine:1 1000 single".parse().unwrap();
             let planned = &schedule.faults()[0];
             let period = notice_period(planned, seed).unwrap();
-            assert!(period >= millis(LATE_NOTICE_MS.0), "seed {seed}: {period:?}");
-            assert!(period <= millis(LATE_NOTICE_MS.1), "seed {seed}: {period:?}");
+            assert!(
+                period >= millis(LATE_NOTICE_MS.0),
+                "seed {seed}: {period:?}"
+            );
+            assert!(
+                period <= millis(LATE_NOTICE_MS.1),
+                "seed {seed}: {period:?}"
+            );
             assert_eq!(notice_period(planned, seed), Some(period));
             all.push(period);
         }

@@ -80,7 +80,10 @@ impl Group {
     /// If the number is greater than [`Group::NUMBER_MAX`].
     #[must_use]
     pub fn with(self, number: u8) -> Self {
-        assert!(number <= Self::NUMBER_MAX, "machine number {number} is too large");
+        assert!(
+            number <= Self::NUMBER_MAX,
+            "machine number {number} is too large"
+        );
         Self(self.0 | 1 << number)
     }
 

@@ -31,7 +31,9 @@ impl Notices {
             self.delayed.insert(peer, newest);
         }
         if let Some(delayed) = self.delayed.get(&peer)
-            && immediate.iter().any(|envelope| makes_redundant(envelope, delayed))
+            && immediate
+                .iter()
+                .any(|envelope| makes_redundant(envelope, delayed))
         {
             self.delayed.remove(&peer);
         }

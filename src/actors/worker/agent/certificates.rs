@@ -52,7 +52,11 @@ impl NodeAgent {
                 uid: uid.clone(),
             };
             let stub = stub.into();
-            let call = Call::GetPodCertificate(Box::new(PodCertificateCall { pod, source: source_id, stub }));
+            let call = Call::GetPodCertificate(Box::new(PodCertificateCall {
+                pod,
+                source: source_id,
+                stub,
+            }));
             let response = ask_leader(issuer.leader.clone(), issuer.rpc_client.clone(), call);
             ctx.spawn(actix::fut::wrap_future(async move {
                 let verdict = match response.await {

@@ -155,7 +155,9 @@ impl Tokens {
                 pod.certificates.clear();
             }
             pod.refresh(self.issuer.as_mut(), &self.objects, now);
-            desired.maps.push((pod.data_key.clone(), pod.merged_data.clone()));
+            desired
+                .maps
+                .push((pod.data_key.clone(), pod.merged_data.clone()));
             self.pods.insert(uid.clone(), pod);
         }
     }
@@ -214,7 +216,9 @@ impl PodData {
             self.cluster_objects = Some(objects.find(reads));
             has_changed = true;
         }
-        let secret = issuer.as_ref().and_then(|issuer| issuer.signer.fingerprint());
+        let secret = issuer
+            .as_ref()
+            .and_then(|issuer| issuer.signer.fingerprint());
         if self.is_due(now, secret.as_ref()) {
             // This node's copy of the state may not have the account yet. The next check retries.
             let Some((signed_tokens, due)) = self.sign(issuer, now) else {
@@ -272,7 +276,9 @@ impl PodData {
         }
         let claims = {
             let cluster_view = issuer.cluster_view.borrow();
-            let view = cluster_view.as_ref().map(|cluster_view| &cluster_view.view)?;
+            let view = cluster_view
+                .as_ref()
+                .map(|cluster_view| &cluster_view.view)?;
             tokens.claims(view, now, &mut issuer.entropy)?
         };
         let due = now.as_second() + tokens.renewal_seconds();

@@ -252,7 +252,11 @@ async fn held_pods_are_reported_until_the_later_epoch_sends_an_assignment() {
             status: "status of a".into(),
             seal: bytes::Bytes::new(),
         };
-        assert_eq!(held, [expected], "only reported, existing pods should be held");
+        assert_eq!(
+            held,
+            [expected],
+            "only reported, existing pods should be held"
+        );
     }
     let (session_id, _) = open_and_collect(&session, 1).await;
     session.send(assign(session_id, &["a"])).await.unwrap();
@@ -298,7 +302,10 @@ async fn a_refused_assignment_ends_the_session_and_is_not_recorded() {
         .send(PodReports(vec![report("a", false)]))
         .await
         .unwrap();
-    assert!(from_node.recv().await.is_none(), "the connection should end");
+    assert!(
+        from_node.recv().await.is_none(),
+        "the connection should end"
+    );
     let (_, held) = open_and_collect(&session, 1).await;
     assert!(held.is_empty(), "refused pods should not be held");
 }
@@ -448,7 +455,11 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     };
     deliver(never_sent).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(checkpoint.get(), None, "a lease with an unknown number was saved");
+    assert_eq!(
+        checkpoint.get(),
+        None,
+        "a lease with an unknown number was saved"
+    );
     deliver(ToNode::Poll).await;
     let third = loop {
         if let Some(ToLeader::Alive(node)) = from_node.recv().await {
