@@ -131,7 +131,7 @@ fn affected_nodes(nodes: &[Value], subject: &Subject) -> anyhow::Result<Vec<(Str
                 affected.push((contact.name, token));
             }
             ("tokens", Some(token)) if token == subject.name => {
-                affected.push((contact.name, token))
+                affected.push((contact.name, token));
             }
             _ => {}
         }

@@ -329,7 +329,7 @@ impl SaveJob {
         let archive = &self.archive_owner.archive;
         match archive.prune_volumes(&view, self.wall_time).await {
             Ok(removed) => {
-                tracing::trace!(removed, "removed saved volumes that are no longer needed")
+                tracing::trace!(removed, "removed saved volumes that are no longer needed");
             }
             Err(error) => tracing::warn!(%error, "removing obsolete saved volumes failed"),
         }
