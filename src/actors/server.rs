@@ -230,15 +230,11 @@ async fn serve_connection(
             // Wait until the Raft peer has accepted the envelopes. This slows down a sender that is too fast.
             Some(Ok(FromDialler::Raft(envelopes))) => {
                 let sent = peer_router.peer.send(EnvelopesReceived(envelopes));
-                if sent.await.is_err() {
-                    break;
-                }
+                let Ok(()) = sent.await else { break };
             }
             Some(Ok(FromDialler::Call { id, call })) => {
-                let slot = calls
-                    .clone()
-                    .acquire_many_owned(permits_for(&call, role))
-                    .await;
+                let permits = permits_for(&call, role);
+                let slot = calls.clone().acquire_many_owned(permits).await;
                 let (peer_router, outbox) = (peer_router.clone(), outbox.clone());
                 let speaker = speaker.clone();
                 tokio::task::spawn_local(async move {

@@ -89,10 +89,8 @@ pub(super) async fn forward(
     let upstream = match tokio::time::timeout(HEAD_TIMEOUT, sending).await {
         Ok(upstream) => upstream.map_err(|error| unavailable(&error.to_string()))?,
         Err(_) => {
-            return Err(unavailable(&format!(
-                "it took {} s",
-                HEAD_TIMEOUT.as_secs()
-            )));
+            let seconds = HEAD_TIMEOUT.as_secs();
+            return Err(unavailable(&format!("it took {seconds} s")));
         }
     };
     if let Some(why) = rejection_reason(upstream.status()) {

@@ -82,9 +82,8 @@ impl Consensus {
             let archive_owner =
                 keepers::archive_owner(env, options, (id, contact), &rpc_client, &peer);
             let store_service =
-                StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters);
-            let store_service =
-                store_service.with_status_sources(snapshot_status, cluster_metrics.usage());
+                StoreService::new(id, sender, peer.clone(), rpc_client.clone(), env, voters)
+                    .with_status_sources(snapshot_status, cluster_metrics.usage());
             let store_service = store_service.with_security(options.pod_security).start();
             let outbound = OutboundActors::start(env, &store_service);
             let submit = LeaderOnly::new(store_service.clone()).start().recipient();

@@ -170,13 +170,8 @@ impl Dispatcher {
         };
         let epoch = leading.cluster.map_or(0, |cluster| cluster.epoch);
         let initial_pods = leading.initial.of_node(&ready.name);
-        let adoptions = adoptions(
-            &leading.cache,
-            &ready.name,
-            epoch,
-            &ready.held,
-            &initial_pods,
-        );
+        let cache = &leading.cache;
+        let adoptions = adoptions(cache, &ready.name, epoch, &ready.held, &initial_pods);
         if adoptions.is_empty() {
             return leading.assign_all(&ready.name);
         }

@@ -169,6 +169,11 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
         epoch: 2,
         winner: PeerId(4),
     };
+    let make_promise = MakePromise {
+        cluster: 1,
+        promise,
+        to: None,
+    };
     let begin = BeginEpoch {
         cluster,
         term: 9,
@@ -207,14 +212,7 @@ fn calls(others_pod: PodName) -> Vec<(Call, u16)> {
         (Call::Describe, 403),
         (Call::Measure, 403),
         (Call::GetRecoveryReport, 403),
-        (
-            Call::Promise(MakePromise {
-                cluster: 1,
-                promise,
-                to: None,
-            }),
-            403,
-        ),
+        (Call::Promise(make_promise), 403),
         (Call::Begin(begin), 403),
     ]
 }

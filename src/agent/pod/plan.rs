@@ -431,12 +431,8 @@ impl PodMachine {
             match &current.state {
                 ContainerState::Running { .. } if changed => {
                     let id = current.id.clone();
-                    self.stop(
-                        &id,
-                        self.grace_period(Some(assignment)),
-                        Some(assignment),
-                        step,
-                    );
+                    let grace_period = self.grace_period(Some(assignment));
+                    self.stop(&id, grace_period, Some(assignment), step);
                     return true;
                 }
                 ContainerState::Running { .. } => {

@@ -85,22 +85,13 @@ impl PodMachine {
             let ContainerState::Running { started_at } = state else {
                 continue;
             };
-            if slot
-                .tracker
-                .as_ref()
-                .is_none_or(|tracker| tracker.id != *id)
-            {
-                let stored_status = statuses
+            let tracked_id = slot.tracker.as_ref().map(|tracker| &tracker.id);
+            if tracked_id != Some(id) {
+                let stored = statuses
                     .clone()
                     .find(|status| status.name == container.name);
-                let tracker = ProbeTracker::new(
-                    id,
-                    container,
-                    stored_status,
-                    *started_at,
-                    step.now,
-                    step.wall,
-                );
+                let tracker =
+                    ProbeTracker::new(id, container, stored, *started_at, step.now, step.wall);
                 slot.tracker = Some(tracker);
             }
             let Some(tracker) = slot

@@ -245,11 +245,8 @@ impl SchemaParser {
                         .forbidden(at(), "items must be a schema object and not an array");
                 }
                 "items" => {
-                    schema.items = Some(Box::new(self.read(
-                        value,
-                        &at(),
-                        child_position(pos, SchemaPosition::Items),
-                    )));
+                    let items_pos = child_position(pos, SchemaPosition::Items);
+                    schema.items = Some(Box::new(self.read(value, &at(), items_pos)));
                 }
                 "additionalProperties" => {
                     schema.additional = self.parse_additional(value, &at(), pos);

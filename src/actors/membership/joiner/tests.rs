@@ -74,27 +74,12 @@ fn join_at(seed: u16) -> Action {
 #[actix::test]
 async fn a_seed_without_a_cluster_chooses_its_action_from_the_seeds_answers() {
     let (ours, others) = (Some(OURS), Some(OTHERS));
-    let all_empty = answers(&[
-        (1, 1, None, false),
-        (2, 2, None, false),
-        (3, 3, None, false),
-    ]);
-    let one_silent = answers(&[(1, 1, None, false), (2, 2, None, false)]);
-    let other_cluster = answers(&[
-        (1, 1, None, false),
-        (2, 2, others, false),
-        (3, 3, others, true),
-    ]);
-    let replaced = answers(&[
-        (1, 1, None, false),
-        (2, 22, None, false),
-        (3, 3, None, false),
-    ]);
-    let accepted = answers(&[
-        (1, 1, None, false),
-        (2, 2, ours, false),
-        (3, 33, None, false),
-    ]);
+    let empty = |seed, id| (seed, id, None, false);
+    let all_empty = answers(&[empty(1, 1), empty(2, 2), empty(3, 3)]);
+    let one_silent = answers(&[empty(1, 1), empty(2, 2)]);
+    let other_cluster = answers(&[empty(1, 1), (2, 2, others, false), (3, 3, others, true)]);
+    let replaced = answers(&[empty(1, 1), empty(2, 22), empty(3, 3)]);
+    let accepted = answers(&[empty(1, 1), (2, 2, ours, false), empty(3, 33)]);
     let cases = [
         (
             "the first seed bootstraps",

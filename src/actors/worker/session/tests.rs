@@ -455,11 +455,7 @@ async fn a_lease_starts_when_the_reply_is_sent_not_when_it_is_acknowledged() {
     };
     deliver(never_sent).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(
-        checkpoint.get(),
-        None,
-        "a lease with an unknown number was saved"
-    );
+    assert_eq!(checkpoint.get(), None, "an unknown lease was saved");
     deliver(ToNode::Poll).await;
     let third = loop {
         if let Some(ToLeader::Alive(node)) = from_node.recv().await {
