@@ -263,7 +263,7 @@ mod tests {
                 Directory::create_and_lock(&path_of(name), 0o700)
                     .unwrap()
                     .unwrap(),
-            )
+            );
         };
         let without_lock_file = |name: &str| {
             create_orphan(name);

@@ -21,15 +21,19 @@ pub fn align() {
     ORIGIN.set(Some(Instant::now()));
 }
 
-/// The time at which a timer with this period fires next: `period` from now, rounded down to a multiple of [`GRID`].
-/// The time is not rounded if `period` is shorter than [`GRID`], or if [`align`] was not called.
+/// When a timer with this period fires next. That is never later than `period` from now, and less than [`GRID`]
+/// earlier. A period of up to half of [`GRID`] is kept exactly.
 pub fn deadline(period: Duration) -> Instant {
     let exact = Instant::now() + period;
-    let Some(origin) = ORIGIN.get().filter(|_| period >= GRID) else {
+    let Some(origin) = ORIGIN.get().filter(|_| period > GRID / 2) else {
         return exact;
     };
-    let past_grid = (exact - origin).as_nanos() % GRID.as_nanos();
-    exact - Duration::from_nanos(past_grid as u64)
+    let past_grid = Duration::from_nanos(((exact - origin).as_nanos() % GRID.as_nanos()) as u64);
+    if past_grid < period {
+        exact - past_grid
+    } else {
+        exact
+    }
 }
 
 /// The time from now until [`deadline`].
@@ -62,6 +66,13 @@ mod tests {
         assert_eq!(delay(millis(1_000)), millis(900));
         advance(millis(300)).await;
         assert_eq!(deadline(millis(1_000)), first);
-        assert_eq!(delay(millis(499)), millis(499));
+        assert_eq!(delay(millis(499)), millis(100));
+        assert_eq!(delay(millis(250)), millis(250));
+        advance(millis(110)).await;
+        assert_eq!(
+            delay(millis(400)),
+            millis(400),
+            "the grid has no point in time"
+        );
     }
 }

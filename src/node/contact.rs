@@ -77,6 +77,7 @@ pub(super) fn contact(options: &Options, peer: SocketAddr, api: SocketAddr) -> C
         may_vote: options.may_vote,
         labels: options.labels.clone(),
         takes_commits: true,
+        supports_idle: true,
         state_quota: options.state_quota,
         pod_cidr: Some(options.pod_cidr.clone()),
         pod_gateway: None,

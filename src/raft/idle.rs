@@ -2,10 +2,7 @@
 //!
 //! A leader is idle if it has had no request for `Config::idle_after`, and every member has its whole log and
 //! answers. It then adds [`Message::Idle`] to each heartbeat, and sends the next one after `Config::idle_heartbeat`.
-//! Both sides extend their timeouts by the difference, `Config::idle_pause`. So an idle cluster tolerates the same
-//! delays as a busy one, and notices a silent failure up to one pause later (a leader: two pauses). A closed connection
-//! is noticed at once, as always. Only timers change, so safety is not affected. Idle peers also free their
-//! logs, because no member lags.
+//! Idle peers also free their logs, because no member lags.
 //!
 //! The leader and the followers extend their timeouts by the pause, so an idle cluster tolerates the same delays as a
 //! busy cluster. The cost is that a follower notices a silent failure up to one pause later, and a leader up to two
@@ -20,6 +17,12 @@ use super::node::{Raft, RoleState};
 use super::types::{Input, PeerId};
 
 impl Raft {
+    /// Sets whether this peer may become idle as a leader (default: yes). The caller forbids it while a member runs a
+    /// version that cannot decode [`Message::Idle`].
+    pub fn allow_idle(&mut self, is_allowed: bool) {
+        self.may_idle = is_allowed;
+    }
+
     /// Ends a leader's idle time, unless the input is a tick or the reply to a heartbeat.
     pub(super) fn note_activity(&mut self, input: &Input) {
         let is_routine = match input {
@@ -41,7 +44,8 @@ impl Raft {
         };
         let (config, now, last) = (&self.config, self.now, self.log.last());
         let mut members = leadership.progress.values();
-        let is_idle = !config.idle_pause().is_zero()
+        let is_idle = self.may_idle
+            && !config.idle_pause().is_zero()
             && now >= leadership.active_at + config.idle_after
             && self.log.commit() == last
             && leadership.transfer.is_none()

@@ -55,6 +55,8 @@ pub struct Raft {
     /// The extra time until the next heartbeat, as announced by an idle leader in its last message (`idle.rs`). Zero if
     /// the leader announced no pause.
     pub(super) leader_pause: Duration,
+    /// See [`Raft::allow_idle`].
+    pub(super) may_idle: bool,
     /// Set when the leader's process is reported gone. Until this time, delayed messages from that leader do not make
     /// it this peer's leader again.
     pub(super) ignore_leader_until: Duration,
@@ -107,6 +109,7 @@ impl Raft {
             leader: None,
             leader_heard_at: now,
             leader_pause: Duration::ZERO,
+            may_idle: true,
             ignore_leader_until: Duration::ZERO,
             deadline: now,
             log,

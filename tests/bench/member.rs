@@ -139,6 +139,7 @@ fn configuration(contacts: &[String]) -> Configuration {
         may_vote: true,
         labels: BTreeMap::default(),
         takes_commits: true,
+        supports_idle: true,
         state_quota: 0,
         pod_cidr: None,
         pod_gateway: None,

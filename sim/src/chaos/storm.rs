@@ -158,7 +158,7 @@ impl<'a> Storm<'a> {
             Kind::Slow(ms) => {
                 testbed
                     .set_link_faults(number, |link| link.slow_ms = ms)
-                    .await?
+                    .await?;
             }
             Kind::Lossy(percent) => {
                 testbed
@@ -173,12 +173,12 @@ impl<'a> Storm<'a> {
             Kind::Mute => {
                 testbed
                     .set_link_faults(number, |link| link.mute = true)
-                    .await?
+                    .await?;
             }
             Kind::Deaf => {
                 testbed
                     .set_link_faults(number, |link| link.deaf = true)
-                    .await?
+                    .await?;
             }
         }
         if planned.kind != Kind::Restart {

@@ -9,6 +9,9 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 /// with all pods of the cluster. During that time, the new pods of all namespaces wait for their rules.
 pub(super) const SELECTORS_MAX: usize = 1_000;
 
+/// A large selector counts once more for each this many labels and expressions.
+const REQUIREMENTS_PER_SELECTOR: usize = 8;
+
 /// The number of selectors that were evaluated so far, by namespace.
 #[derive(Default)]
 pub(super) struct SelectorBudget<'a>(BTreeMap<&'a str, usize>);
@@ -26,12 +29,40 @@ impl<'a> SelectorBudget<'a> {
         let selectors = peers.filter(|peer| peer.ip_block.is_none());
         let ports = egress_ports.unwrap_or_default().iter();
         let names = ports.filter(|port| matches!(port.port, Some(IntOrString::String(_))));
-        let needed = selectors.count() + names.count();
+        let needed = selectors.map(cost).sum::<usize>() + names.count();
         let spent = self.0.entry(namespace).or_default();
         let fits = *spent + needed <= SELECTORS_MAX;
         if fits {
             *spent += needed;
         }
         fits
+    }
+}
+
+/// How many selectors a peer counts as.
+fn cost(peer: &NetworkPolicyPeer) -> usize {
+    let selectors = peer.pod_selector.iter().chain(&peer.namespace_selector);
+    let requirements = selectors.map(|selector| {
+        let labels = selector.match_labels.as_ref().map_or(0, BTreeMap::len);
+        labels + selector.match_expressions.as_ref().map_or(0, Vec::len)
+    });
+    1 + requirements.sum::<usize>() / REQUIREMENTS_PER_SELECTOR
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn one_huge_selector_exceeds_the_budget() {
+        let fits = |expressions: usize| {
+            let all = vec![json!({"key": "a", "operator": "DoesNotExist"}); expressions];
+            let peer = serde_json::from_value(json!({"podSelector": {"matchExpressions": all}}));
+            SelectorBudget::default().try_spend("default", Some(&[peer.unwrap()]), None)
+        };
+        assert!(fits(100));
+        assert!(!fits(20_000));
     }
 }

@@ -27,6 +27,10 @@ use crate::store::{Outcome, Revision};
 /// object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "each is a field of the protocol"
+)]
 pub struct Contact {
     /// Node name.
     pub name: String,
@@ -45,6 +49,9 @@ pub struct Contact {
     /// The node understands [`Call::Commit`]. Earlier versions do not send this field.
     #[serde(default)]
     pub takes_commits: bool,
+    /// The node understands the Raft message `Idle`. Earlier versions do not send this field.
+    #[serde(default)]
+    pub supports_idle: bool,
     /// The largest cluster state that the node can hold, in bytes; 0 from versions that do not send it.
     #[serde(default)]
     pub state_quota: u64,

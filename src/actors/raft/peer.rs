@@ -21,6 +21,7 @@ use crate::actors::protocol::commit::ProposeError;
 use crate::actors::protocol::dial::PeerIntroduction;
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership};
 use crate::actors::protocol::recovery::Promise;
+use crate::actors::protocol::wire::Contact;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::machine::Machine;
@@ -454,7 +455,8 @@ impl RaftPeer {
         }
         member.serve_reads();
         let configuration = member.raft.log().configuration();
-        if *member.configuration != *configuration {
+        let is_reconfigured = *member.configuration != *configuration;
+        if is_reconfigured {
             if *member.contacts != configuration.contacts {
                 let before = std::mem::take(&mut member.contacts);
                 member.contacts = Arc::new(configuration.contacts.clone());
@@ -463,6 +465,9 @@ impl RaftPeer {
                 (self.introduced).retain(|id, _| !member.contacts.contains_key(id));
             }
             member.configuration = Arc::new(configuration.clone());
+        }
+        if is_reconfigured || ready.role_changed {
+            member.raft.allow_idle(all_support_idle(&member.contacts));
         }
         if !ready.messages.is_empty() {
             let contacts = all_contacts(&member.contacts, &self.introduced);
@@ -547,6 +552,12 @@ fn snapshot_size_error(id: PeerId, message: &raft::Message) -> Option<String> {
         return None;
     };
     quota_error(id, chunk.configuration.as_ref()?, chunk.total)
+}
+
+/// False during an upgrade from a version whose followers expect a heartbeat every 50 ms.
+fn all_support_idle(contacts: &BTreeMap<PeerId, Bytes>) -> bool {
+    let mut contacts = contacts.values().map(|bytes| Contact::decode(bytes));
+    contacts.all(|contact| contact.is_ok_and(|contact| contact.supports_idle))
 }
 
 /// The members' contacts, and those of peers that introduced themselves.

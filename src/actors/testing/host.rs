@@ -54,6 +54,7 @@ pub(crate) fn contact(number: u16) -> Contact {
         may_vote: options.may_vote,
         labels: options.labels,
         takes_commits: true,
+        supports_idle: true,
         state_quota: options.state_quota,
         pod_cidr: Some(options.pod_cidr),
         pod_gateway: None,

@@ -94,6 +94,7 @@ mod tests {
             may_vote: true,
             labels: BTreeMap::new(),
             takes_commits: true,
+            supports_idle: true,
             state_quota: 0,
             pod_cidr: None,
             pod_gateway: None,
