@@ -21,7 +21,7 @@ use crate::env::entropy::Entropy;
 pub(super) const EXAMPLES: &str = "Examples:
   kagero dev                                 three nodes; prints how to use them
   kagero dev --nodes 1 --runtime docker      one node on Docker
-  kagero dev --kubeconfig ~/.kube/config     adds contexts to it, and takes them out at the end
+  kagero dev --kubeconfig ~/.kube/config     adds contexts to it, and removes them on exit
 
 Then, in another terminal:
   export KUBECONFIG=…                        as printed
@@ -46,7 +46,7 @@ const DEV_CLUSTERS_MAX: usize = 10;
 /// Arguments of `kagero dev`.
 #[derive(Args, Debug)]
 pub struct DevArgs {
-    /// How many nodes to run
+    /// Number of nodes to run
     #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = nodes)]
     pub nodes: usize,
     /// How pods run
@@ -55,7 +55,7 @@ pub struct DevArgs {
     /// Kubeconfig to add the cluster to [default: a new file, whose path is printed]
     #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// What the nodes log, to files in the directory that is printed at the start
+    /// Log filter for the nodes. Logs are written to the directory printed at startup
     #[arg(
         long,
         env = "KAGERO_LOG",

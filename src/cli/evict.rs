@@ -35,13 +35,13 @@ pub struct EvictArgs {
     /// The node's name
     #[arg(value_name = "NODE")]
     pub node: String,
-    /// When the machine goes away: 30s, 2m, 1m30s
+    /// Time until the machine is removed, e.g. 30s, 2m or 1m30s
     #[arg(long = "in", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub within: Duration,
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
     /// Output format

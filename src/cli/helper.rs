@@ -57,11 +57,11 @@ struct Request {
 /// The flags of `dev` and `demo` that choose how pods run.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct RuntimeArgs {
-    /// What runs the pods' containers
+    /// Container runtime for the pods
     #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
     pub runtime: RuntimeChoice,
-    /// With Docker and without root: start no helper container, which has the rights to change this machine's network. Services
-    /// and their names then do not work
+    /// With Docker and without root: do not start the privileged helper container that configures this machine's network.
+    /// Services and their DNS names will not work
     #[arg(long, env = "KAGERO_NO_HELPER")]
     pub no_helper: bool,
 }

@@ -26,7 +26,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   kagero image ls
   kagero image rm app:1
 
-Each machine has images of its own. All nodes of a machine share them. As root.
+Images are stored per machine and shared by all its nodes. Requires root.
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
@@ -48,10 +48,10 @@ pub struct ImageArgs {
 enum ImageCommand {
     /// Import images from an archive of `docker save` or in OCI layout; it may be compressed
     Import {
-        /// The archive; - is standard input
+        /// Archive to import; - for standard input
         #[arg(value_name = "FILE")]
         archive: PathBuf,
-        /// One more name for the image; the archive must have one image only
+        /// Additional name for the image; the archive must contain exactly one image
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
     },
@@ -60,7 +60,7 @@ enum ImageCommand {
         /// The image, e.g. nginx:1.27 or registry.example:5000/app@sha256:…
         #[arg(value_name = "IMAGE")]
         image: String,
-        /// Servers that are asked before a registry, as in `kagero run --registry-mirrors`
+        /// Mirrors to try before a registry, as in `kagero run --registry-mirrors`
         #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = mirror)]
         registry_mirrors: Vec<(String, String)>,
     },
@@ -72,7 +72,7 @@ enum ImageCommand {
     },
     /// Remove images by name or id
     Rm {
-        /// The images; one that a container uses stays, with an error
+        /// Images to remove; an image in use by a container is kept and reported as an error
         #[arg(value_name = "IMAGE", required = true)]
         images: Vec<String>,
     },

@@ -17,41 +17,42 @@ use crate::resource::request::names;
 pub(super) const SECRET_EXAMPLES: &str = "Example:
   (umask 077; kagero secret > secret)      once for each cluster; then copy the file to every machine
 
-Whoever has the secret has the cluster, so keep it where your machines get their configuration, readable by root only.
-Everything else is computed from it, and works again after the loss of all machines.
+The secret grants full control of the cluster. Keep it where your machines get their configuration, readable by root only.
+All other credentials are derived from it and remain valid after the loss of all machines.
 
 Or keep it in a cloud's vault, which machines read with their own identity: --secret azure://VAULT/NAME, aws://REGION/NAME or
 gcp://PROJECT/NAME.
 
-To replace it, while everything runs: kagero secret rotate";
+To replace it in a running cluster: kagero secret rotate";
 
 pub(super) const KUBECONFIG_EXAMPLES: &str = "Examples:
   kagero kubeconfig --secret secret --server 10.0.0.1:6443 > ~/.kube/config        an administrator
   kagero kubeconfig alice --group dev --for 90d --secret secret --server 10.0.0.1:6443 > alice.yaml
 
-It asks no node. The file holds a private key. To take it back before its time is over: kagero revoke user/alice";
+No node is contacted. The file contains a private key. To revoke it before it expires: kagero revoke user/alice";
 
 pub(super) const TOKEN_EXAMPLES: &str = "Example:
   (umask 077; kagero token spot --nodes 'spot-*' --labels pool=spot --secret secret > token)
   kagero run --token /etc/kagero/token --name spot-1 --listen … --api … --seeds …          on each of these machines
 
-Such nodes run pods and have no secret: who breaks into one sees the pods that run there, and nothing else of the cluster. The
+Such nodes run pods without the secret: a compromised node exposes only its own pods, not the rest of the cluster. The
 token is not stored anywhere, so it works as long as the cluster's secret is the same, or until you revoke it:
   kagero revoke token/spot";
 
 /// Arguments of `kagero token`.
 #[derive(Args, Debug)]
 pub struct TokenArgs {
-    /// The token's own name, by which it can be revoked
+    /// Name of the token, used to revoke it
     #[arg(value_name = "NAME", value_parser = token_name)]
     pub name: String,
-    /// Names that nodes with this token may have; * stands for any text
+    /// Node names allowed to join with this token; * matches any text
     #[arg(long, value_name = "PATTERN,…", value_delimiter = ',', required = true, value_parser = node_pattern)]
     pub nodes: Vec<String>,
-    /// Labels that these nodes get. With KEY=* each node may choose its own by --node-labels; others it may not have
+    /// Labels to set on these nodes. KEY=* lets each node choose the value with --node-labels; other labels are not allowed
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = allowed_label)]
     pub labels: Vec<(String, String)>,
-    /// For how long nodes can join with it: 12h, 90d or 1y. Nodes that have joined stay [default: for ever]
+    /// How long nodes can join with the token, e.g. 12h, 90d or 1y. Joined nodes remain after it expires [default: no
+    /// expiry]
     #[arg(long = "for", value_name = "TIME", value_parser = validity)]
     pub validity: Option<Duration>,
     /// File or vault with the cluster's secret
@@ -110,19 +111,19 @@ const VALIDITY_DAYS_MAX: u64 = 3_650;
 /// Arguments of `kagero kubeconfig`.
 #[derive(Args, Debug)]
 pub struct KubeconfigArgs {
-    /// The user's name [default: admin, who may do everything]
+    /// User name [default: admin, with full access]
     #[arg(value_name = "USER")]
     pub user: Option<String>,
     /// File or vault with the cluster's secret
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
-    /// API of any node, or of a balancer before them
+    /// API address of any node, or of a load balancer in front of the nodes
     #[arg(long, value_name = "HOST:PORT", value_parser = super::address)]
     pub server: String,
-    /// A group of the user; may be repeated. `kagero:admins` may do everything
+    /// Group of the user; may be repeated. `kagero:admins` has full access
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
-    /// How long it is valid: 12h, 90d or 1y
+    /// Validity period, e.g. 12h, 90d or 1y
     #[arg(long = "for", value_name = "TIME", default_value = "1y", value_parser = validity)]
     pub validity: Duration,
 }

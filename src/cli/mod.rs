@@ -65,7 +65,7 @@ const EXAMPLES: &str = "Examples:
 
 Exit codes: 0 done, 1 failed, 2 bad usage or configuration.";
 
-/// Runs containers on machines that won't last: Kubernetes' API, a control plane in memory.
+/// Runs containers on short-lived machines, with the Kubernetes API and an in-memory control plane.
 #[derive(Debug, Parser)]
 #[command(name = "kagero", version, after_help = EXAMPLES)]
 #[command(subcommand_required = true, arg_required_else_help = true)]
@@ -87,38 +87,38 @@ pub enum Command {
     /// Start a cluster, run pods on it, kill its leader's machine and watch it heal
     #[command(after_help = demo::EXAMPLES)]
     Demo(demo::DemoArgs),
-    /// Make a cluster's secret
+    /// Generate a cluster secret
     #[command(after_help = issue::SECRET_EXAMPLES)]
     Secret {
         /// What to do with the secret instead.
         #[command(subcommand)]
         command: Option<SecretCommand>,
     },
-    /// Make a kubeconfig from a cluster's secret
+    /// Generate a kubeconfig from the cluster secret
     #[command(after_help = issue::KUBECONFIG_EXAMPLES)]
     Kubeconfig(issue::KubeconfigArgs),
-    /// Make a token with which machines join as workers, without the secret
+    /// Generate a token that lets machines join as workers without the cluster secret
     #[command(after_help = issue::TOKEN_EXAMPLES)]
     Token(issue::TokenArgs),
-    /// Take the rights of a user, a join token or a worker back
+    /// Revoke the access of a user, a join token or a worker
     #[command(after_help = revoke::EXAMPLES)]
     Revoke(revoke::RevokeArgs),
     /// Show a cluster's members, nodes and pods
     #[command(after_help = status::EXAMPLES)]
     Status(status::StatusArgs),
-    /// Announce that a node's machine will be taken away
+    /// Announce that a node's machine will be removed
     #[command(after_help = evict::EXAMPLES)]
     Evict(evict::EvictArgs),
-    /// Run a command for one node after the other, such as an upgrade, without ever losing the quorum
+    /// Run a command, such as an upgrade, for one node at a time without losing quorum
     #[command(after_help = roll::EXAMPLES)]
     Roll(roll::RollArgs),
     /// Import, pull, list and remove images of --runtime kagero on this machine
     #[command(after_help = image::EXAMPLES)]
     Image(image::ImageArgs),
-    /// Recover a cluster that has lost a majority of its voters for good
+    /// Recover a cluster that has permanently lost a majority of its voters
     #[command(after_help = recover::EXAMPLES)]
     Recover(recover::RecoverArgs),
-    /// Remove a node from this machine, with everything that it has made
+    /// Remove a node and everything it created from this machine
     #[command(after_help = uninstall::EXAMPLES)]
     Uninstall(uninstall::UninstallArgs),
     /// Print a shell's completion script: bash, zsh, fish, elvish or powershell
@@ -146,7 +146,7 @@ pub enum Command {
 /// `kagero secret …`
 #[derive(Debug, Subcommand)]
 pub enum SecretCommand {
-    /// Replace the secret of a cluster that runs, without restarts
+    /// Replace the secret of a running cluster without restarts
     #[command(after_help = rotate::EXAMPLES)]
     Rotate(rotate::RotateArgs),
 }
@@ -154,11 +154,11 @@ pub enum SecretCommand {
 /// `--runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RuntimeChoice {
-    /// `kagero` where it works, otherwise `docker`; only `dev` and `demo` go on to `process`
+    /// `kagero` if supported, otherwise `docker`; only `dev` and `demo` fall back to `process`
     Auto,
-    /// Containers, by the Docker engine's API
+    /// Containers run through the Docker Engine API
     Docker,
-    /// Containers without an engine, by Kagero itself; needs root
+    /// Containers run by Kagero itself, without an engine; requires root
     Kagero,
     /// Plain processes of this host, not isolated
     Process,

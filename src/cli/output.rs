@@ -6,9 +6,9 @@ use comfy_table::{Table, presets};
 /// The output format, `-o`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people
+    /// Human-readable table
     Table,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 

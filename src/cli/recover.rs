@@ -27,7 +27,7 @@ pub(super) const EXAMPLES: &str = "Examples:
   kagero recover --api 10.0.0.1:6443 --dead n2,n3           asks for confirmation
   kagero recover --api 10.0.0.1:6443 --dead n2,n3 --yes     for scripts
 
-Only for a cluster that has lost a majority of its voters for good. Use the API of a node that survived. Every other voter
+Only for a cluster that has permanently lost a majority of its voters. Use the API of a node that survived. Every other voter
 and standby must answer or be proven dead: by a new process in its place, or by --dead. If a node that you name with --dead
 is alive, the writes that it acknowledges are lost.
 
@@ -47,13 +47,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Arguments of `kagero recover`.
 #[derive(Args, Debug)]
 pub struct RecoverArgs {
-    /// API of a node that survived
+    /// API address of a surviving node
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
-    /// Nodes that are gone for good, as far as you know
+    /// Nodes to treat as permanently lost
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub dead: Vec<String>,
     /// Do not ask for confirmation

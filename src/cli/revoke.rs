@@ -20,12 +20,12 @@ use crate::actors::protocol::registration::registered;
 use crate::resource::cache::reads::{Read, reads};
 
 pub(super) const EXAMPLES: &str = "Examples:
-  kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted by kubectl
-  kagero revoke node/spot-7         a worker that somebody may have broken into: it is cut off, and its pods move
+  kagero revoke user/alice          her kubeconfigs; ServiceAccounts and their tokens are deleted with kubectl
+  kagero revoke node/spot-7         a possibly compromised worker: it is disconnected, and its pods move
   kagero revoke token/spot          a join token, and all nodes that joined with it
 
-It holds within 5 seconds, on open connections too. Nodes with the cluster's secret cannot be revoked: replace the secret
-(`kagero secret --help`). To take it back: kubectl edit configmap kagero-revoked -n kube-system
+Takes effect within 5 seconds, on open connections too. Nodes with the cluster's secret cannot be revoked: replace the secret
+(`kagero secret --help`). To undo: kubectl edit configmap kagero-revoked -n kube-system
 
 Exit codes: 0 done, 1 failed, 2 bad usage.";
 
@@ -65,13 +65,13 @@ impl FromStr for Subject {
 /// Arguments of `kagero revoke`.
 #[derive(Args, Debug)]
 pub struct RevokeArgs {
-    /// user/NAME, token/NAME or node/NAME
-    #[arg(value_name = "WHOSE")]
+    /// Subject to revoke: user/NAME, token/NAME or node/NAME
+    #[arg(value_name = "SUBJECT")]
     pub whose: Subject,
     /// API of any node, HOST:PORT
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
 }

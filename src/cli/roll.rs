@@ -21,12 +21,12 @@ use crate::resource::cache::nodes::EVICTION;
 
 pub(super) const EXAMPLES: &str = "Examples:
   kagero roll 'ssh root@$ADDRESS reboot'
-  kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo systemctl restart kagero'      through one machine, if you reach only that
+  kagero roll 'ssh -J me@203.0.113.1 me@$ADDRESS sudo systemctl restart kagero'      through a jump host
   kagero roll --nodes n2,n3 'ssh root@$ADDRESS systemctl restart kagero'
 
 For each node, the command is run by sh on this machine, with the node's name in $NODE and its address in $ADDRESS. Before
 that, the node's pods and its leadership move to others. The next node follows when this one is back with a new process, or if the
-command has not ended the old one after two minutes. Nothing is begun while the cluster could not lose a voter.
+old process still runs after two minutes. No node is processed while the cluster cannot tolerate losing a voter.
 
 Exit codes: 0 all nodes are done, 1 refused or failed (the other nodes are untouched), 2 bad usage.";
 
@@ -50,16 +50,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Arguments of `kagero roll`.
 #[derive(Args, Debug)]
 pub struct RollArgs {
-    /// What to do with each node, for sh
+    /// Command to run with sh for each node
     #[arg(value_name = "COMMAND")]
     pub command: String,
     /// Only these nodes [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub nodes: Vec<String>,
-    /// API of the cluster, HOST:PORT; best a balancer's, because each node is away for a while
+    /// API address of the cluster, HOST:PORT; preferably a load balancer, because each node is temporarily unavailable
     #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
     pub api: String,
-    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
 }

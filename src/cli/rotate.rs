@@ -32,12 +32,12 @@ use crate::env::tls::{Secured, ServerNames};
 use crate::resource::cache::storage::RESTORE;
 
 pub(super) const EXAMPLES: &str = "Example, on a machine of the cluster or one that reaches the nodes' ports:
-  kagero secret rotate --secret secret --api 10.0.0.1:6443            a new secret, beside the old one
-  kagero secret rotate --secret secret --api 10.0.0.1:6443 --finish   the end of the old one
+  kagero secret rotate --secret secret --api 10.0.0.1:6443            add a new secret alongside the old one
+  kagero secret rotate --secret secret --api 10.0.0.1:6443 --finish   remove the old secret
 
-The first command writes the new secret above the old one into the file, says to which machines you copy it, and waits until all nodes
-accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and what it made
-is refused from then on. Both can be stopped, and run again. No node restarts, and no request fails.
+The first command writes the new secret above the old one into the file, lists the machines to copy it to, and waits until all nodes
+accept both. Then make new kubeconfigs and join tokens. The second command removes the old secret in the same way, and credentials derived
+from it are then rejected. Both can be interrupted and run again. No node restarts, and no request fails.
 
 With a vault (--secret azure://VAULT/NAME) nothing has to be copied. Run it on a machine whose identity may write that secret.
 
@@ -55,7 +55,7 @@ const NAMES_SHOWN_MAX: usize = 8;
 /// Arguments of `kagero secret rotate`.
 #[derive(Args, Debug)]
 pub struct RotateArgs {
-    /// File or vault with the cluster's secret, which this changes
+    /// File or vault with the cluster's secret; this command updates it
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: SecretSource,
     /// API of any node, HOST:PORT

@@ -35,7 +35,7 @@ use crate::resource::PodSecurity;
 use crate::resource::request::names;
 
 pub(super) const EXAMPLES: &str = "Examples:
-  One node that is a cluster of its own:
+  A single-node cluster:
     kagero run --name n1 --init
   One of three; the cluster forms once all three answer and none of them is in a cluster:
     kagero run --name n1 --listen 10.0.0.1:7443 --api 10.0.0.1:6443 \\
@@ -91,45 +91,45 @@ pub struct RunArgs {
     /// Address that other nodes connect to, if it is not --listen (with address translation, for example)
     #[arg(long, env = "KAGERO_ADVERTISE", value_name = "HOST:PORT", value_parser = connectable_address)]
     pub advertise: Option<String>,
-    /// Addresses (--listen) of nodes through which this one finds its cluster
+    /// Peer addresses (--listen) of the nodes used to discover the cluster
     #[arg(long, env = "KAGERO_SEEDS", value_name = "HOST:PORT,…", value_delimiter = ',', value_parser = connectable_address)]
     pub seeds: Vec<String>,
     /// Form a cluster at once if no seed is in one, without waiting for all seeds; with --snapshots, from the newest
     /// snapshot
     #[arg(long, env = "KAGERO_INIT")]
     pub init: bool,
-    /// How many nodes vote: 1, 3 or 5
+    /// Number of voting nodes: 1, 3 or 5
     #[arg(long, env = "KAGERO_VOTERS", value_name = "N", default_value = "3", value_parser = voters)]
     pub voters: usize,
     /// Whether this node may vote
     #[arg(long, env = "KAGERO_VOTER", value_enum, default_value = "auto")]
     pub voter: VoterChoice,
-    /// What runs containers; `auto` is `kagero` where it works, otherwise `docker`, and never `process`, which gives pods
-    /// access to the host
+    /// Container runtime. `auto` selects `kagero` if supported, otherwise `docker`; it never selects `process`, which gives
+    /// pods access to the host
     #[arg(long, env = "KAGERO_RUNTIME", value_enum, default_value = "auto")]
     pub runtime: RuntimeChoice,
     /// Labels of the Node object
     #[arg(long, env = "KAGERO_NODE_LABELS", value_name = "KEY=VALUE,…", value_delimiter = ',', value_parser = label)]
     pub node_labels: Vec<(String, String)>,
-    /// The most pods that this node takes
+    /// Maximum number of pods on this node
     #[arg(long, env = "KAGERO_MAX_PODS", value_name = "N", default_value = "110")]
     pub max_pods: u64,
     /// The addresses of pods, Services and the node
     #[command(flatten)]
     pub network: network::NetworkArgs,
-    /// What pods may do in namespaces without the label pod-security.kubernetes.io/enforce: privileged (everything, also
-    /// what makes them owners of their node), baseline or restricted. All nodes need the same value
+    /// Pod Security level for namespaces without the label pod-security.kubernetes.io/enforce: privileged (unrestricted,
+    /// including full control of the node), baseline or restricted. All nodes need the same value
     #[arg(long, env = "KAGERO_POD_SECURITY", value_name = "LEVEL", default_value = "baseline", value_parser = PodSecurity::from_str)]
     pub pod_security: PodSecurity,
-    /// CPU that pods cannot use, e.g. 500m or 1
+    /// CPU reserved for the system and unavailable to pods, e.g. 500m or 1
     #[arg(long, env = "KAGERO_RESERVED_CPU", value_name = "QUANTITY", default_value = "0", value_parser = machine::cpu_millis)]
     pub reserved_cpu: u64,
-    /// Memory that pods cannot use, e.g. 256Mi
+    /// Memory reserved for the system and unavailable to pods, e.g. 256Mi
     #[arg(long, env = "KAGERO_RESERVED_MEMORY", value_name = "QUANTITY", default_value = "0", value_parser = machine::memory_bytes)]
     pub reserved_memory: u64,
-    /// How much memory the cluster's state may take on this node, e.g. 2Gi; at least 16Mi. Every member holds the whole
-    /// state, so the smallest quota counts: writes beyond it are refused (507), deletions are not [default: a twelfth
-    /// of the memory that this process may use, at most 2Gi]
+    /// Memory limit for the cluster state on this node, e.g. 2Gi; at least 16Mi. Every member holds the whole state, so the
+    /// smallest quota applies: writes beyond it are rejected (507), deletions are not [default: a twelfth of the memory
+    /// that this process may use, at most 2Gi]
     #[arg(long, env = "KAGERO_STATE_QUOTA", value_name = "QUANTITY", value_parser = state_quota)]
     pub state_quota: Option<u64>,
     /// Directory for pods' files in memory; should be on a tmpfs [default: /run/kagero/NAME]
@@ -141,17 +141,17 @@ pub struct RunArgs {
     /// Containers and their images
     #[command(flatten)]
     pub containers: containers::ContainersArgs,
-    /// Name servers that answer pods for names outside the cluster [default: those of the host's /etc/resolv.conf]
+    /// Upstream DNS servers for pods' queries for names outside the cluster [default: those in the host's /etc/resolv.conf]
     #[arg(long, env = "KAGERO_DNS_UPSTREAM", value_name = "ADDRESS[:PORT],…", value_delimiter = ',', value_parser = name_server)]
     pub dns_upstream: Vec<SocketAddr>,
     /// Object store for backups of the cluster's state, in case every machine is lost: file:///FOLDER, s3://, az:// or
     /// gs://BUCKET/PATH
     #[arg(long, env = "KAGERO_SNAPSHOTS", value_name = "URL", value_parser = store_url)]
     pub snapshots: Option<String>,
-    /// Time between two backups, if anything has changed: 1s to 24h
+    /// Interval between backups, if the state has changed: 1s to 24h
     #[arg(long, env = "KAGERO_SNAPSHOT_INTERVAL", value_name = "TIME", default_value = "60s", value_parser = interval)]
     pub snapshot_interval: Duration,
-    /// Folder of YAML and JSON files with objects that are created once a cluster has formed
+    /// Directory of YAML and JSON manifests to apply once the cluster has formed
     #[arg(long, env = "KAGERO_MANIFESTS", value_name = "DIR")]
     pub manifests: Option<PathBuf>,
     /// Ingresses
@@ -164,7 +164,7 @@ pub struct RunArgs {
     /// member is proven dead by the cloud or by a new process in its place. The newest writes may be lost
     #[arg(long, env = "KAGERO_AUTO_RECOVER")]
     pub auto_recover: bool,
-    /// What to log to standard error: error, warn, info, debug, trace or module=level,…
+    /// Log filter for standard error: error, warn, info, debug, trace or module=level,…
     #[arg(
         long,
         env = "KAGERO_LOG",
@@ -178,7 +178,7 @@ pub struct RunArgs {
     /// An id of this boot of the machine [default: the kernel's]
     #[arg(long, env = "KAGERO_BOOT_ID", hide = true)]
     pub boot_id: Option<String>,
-    /// End when the parent process ends
+    /// Exit when the parent process exits
     #[arg(long, hide = true)]
     pub die_with_parent: bool,
 }

@@ -47,13 +47,13 @@ pub struct StatusArgs {
     /// Kubeconfig with the cluster as its current context [default: kubectl's]
     #[arg(long, env = "KAGERO_KUBECONFIG", value_name = "FILE")]
     pub kubeconfig: Option<PathBuf>,
-    /// File or vault with the cluster's secret, to ask as an administrator without a kubeconfig
+    /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
     /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     pub output: Output,
-    /// Show what the cloud's machines have cost this month instead
+    /// Show this month's cost of the cloud machines instead
     #[arg(long)]
     pub cost: bool,
 }

@@ -22,12 +22,13 @@ use crate::env::volumes::VolumeStore;
 use settings::{configured_node, remove_if_node_owned};
 
 pub(super) const EXAMPLES: &str = "Examples:
-  kubectl drain NODE --ignore-daemonsets --delete-emptydir-data      first, if the cluster goes on
+  kubectl drain NODE --ignore-daemonsets --delete-emptydir-data      first, if the cluster keeps running
   kagero uninstall                                                   asks, then removes everything
   kagero uninstall --yes                                             for scripts
 
 It stops the service, and removes the node's containers, images, volumes, network rules, configuration and secret, and this
-program or its Debian package. From directories that the configuration names, it removes only what the node has made. Then `kubectl delete node NAME` makes the cluster forget the node.
+program or its Debian package. From directories that the configuration names, it removes only what the node created.
+Then `kubectl delete node NAME` makes the cluster forget the node.
 
 Exit codes: 0 nothing is left, 1 failed or declined, 2 bad usage.";
 

@@ -18,8 +18,11 @@ use crate::resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
 /// Answers the POST of a review. The response is the posted object, with the result in its `status`.
 pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpResponse, Status> {
     accept::json(call.accept())?;
-    let mut reservation = None;
-    let mut review = body::object(call, body, &mut reservation).await?.value;
+    // Holds the decoded body's share of the memory budget until this function returns.
+    let mut memory_reservation = None;
+    let mut review = body::object(call, body, &mut memory_reservation)
+        .await?
+        .value;
     let kind = call.path.kind.row();
     review["apiVersion"] = kind.api_version().into();
     review["kind"] = kind.kind.into();

@@ -268,13 +268,13 @@ async fn webhook_mutate_storage_switch() {
     cron_tab_hook["rules"][0]["apiVersions"] = json!(["v1"]);
     configure(&api, MUTATING, "a", json!([cron_tab_hook])).await;
     assert_created(&post(&api, CRON_TABS, &cron_tab("a", &json!({"color": "red"}))).await);
-    let moved = json!([
+    let store_as_v2 = json!([
         {"op": "replace", "path": "/spec/versions/0/storage", "value": false},
         {"op": "replace", "path": "/spec/versions/1/storage", "value": true},
     ]);
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
-    let moved = patch(&api, &uri, "application/json-patch+json", &moved).await;
-    assert_eq!(moved.code, 200, "{}", moved.text());
+    let response = patch(&api, &uri, "application/json-patch+json", &store_as_v2).await;
+    assert_eq!(response.code, 200, "{}", response.text());
     let uri = format!("{}/a", CRON_TABS.replace("/v1/", "/v2/"));
     let patched = patch(&api, &uri, MERGE, &json!({"spec": {"replicas": 3}})).await;
     assert_eq!(patched.code, 200, "{}", patched.text());

@@ -144,7 +144,10 @@ async fn a_certificate_identifies_the_user() {
         "{response_body}"
     );
     let (code, _) = get_nodes("system:kagero:node-link", "system:masters", None).await;
-    assert_eq!(code, 403, "a client is never a part of the control plane");
+    assert_eq!(
+        code, 403,
+        "a client with an internal user name must get 403"
+    );
     assert_eq!(get_nodes("bob", "kagero:admins", None).await.0, 200);
     let admin = init_service(kagero::http::app(state(&backend))).await;
     let namespace = json!({"metadata": {"name": "kube-system"}});
@@ -339,7 +342,7 @@ async fn all_users_can_review_their_own_access() {
 }
 
 #[actix_web::test]
-async fn impersonation_requires_the_permission() {
+async fn impersonating_an_internal_user_or_a_group_without_a_user_is_refused() {
     let (_backend, api) = start().await;
     let rules = json!([{"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users"], "resourceNames": ["bob"]}]);
     let role = json!({"metadata": {"name": "be-bob"}, "rules": rules});
@@ -351,7 +354,7 @@ async fn impersonation_requires_the_permission() {
     )
     .await;
     as_system_user.fails(403, "Forbidden");
-    let group = TestRequest::get().uri(CONFIG_MAPS);
-    let group = group.insert_header(("impersonate-group", "system:masters"));
-    send(&api, group).await.fails(400, "BadRequest");
+    let request = TestRequest::get().uri(CONFIG_MAPS);
+    let request = request.insert_header(("impersonate-group", "system:masters"));
+    send(&api, request).await.fails(400, "BadRequest");
 }

@@ -1,4 +1,4 @@
-//! Histories that the search must refuse, and one that needs a search to be accepted.
+//! Tests of the linearizability search: it must reject histories that are not linearizable and accept those that are.
 
 use super::super::fixtures::{content, history_with_changes, operation};
 use super::*;
@@ -37,7 +37,7 @@ fn get(called: u64, returned: u64, answer: Answer) -> Operation {
 
 #[test]
 fn overlapping_requests_may_take_effect_in_any_order() {
-    let found = |revision, mark| Answer::Found(revision, content(mark));
+    let found = |revision, value| Answer::Found(revision, content(value));
     let history = [
         create(),
         get(2, 3, Answer::Missing),
@@ -50,7 +50,7 @@ fn overlapping_requests_may_take_effect_in_any_order() {
 }
 
 #[test]
-fn a_stale_read_and_a_lost_update_have_no_order() {
+fn a_stale_read_and_a_lost_update_are_not_linearizable() {
     let stale = [
         create(),
         update(9, 10, Answer::Written(3, content("2"))),

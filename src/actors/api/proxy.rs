@@ -36,7 +36,7 @@ const CLIENTS_MAX: usize = 4_096;
 pub struct ApiProxy {
     listener: Box<dyn Listener>,
     network: Rc<dyn Network>,
-    known: watch::Receiver<Option<ClusterView>>,
+    cluster_view: watch::Receiver<Option<ClusterView>>,
     cluster: watch::Receiver<Option<ClusterId>>,
     joiner: Addr<Joiner>,
     /// The connection slots of the forwarded clients.
@@ -46,11 +46,11 @@ pub struct ApiProxy {
 impl ApiProxy {
     /// Wraps a listener. A node that has not joined a cluster yet (`cluster` is `None`) serves connections itself,
     /// because it must answer health checks. A node that has joined serves connections itself only while it has a
-    /// replica (`known` is `Some`).
+    /// replica (`cluster_view` is `Some`).
     pub fn new(
         listener: Box<dyn Listener>,
         network: Rc<dyn Network>,
-        known: watch::Receiver<Option<ClusterView>>,
+        cluster_view: watch::Receiver<Option<ClusterView>>,
         cluster: watch::Receiver<Option<ClusterId>>,
         joiner: Addr<Joiner>,
     ) -> Self {
@@ -58,7 +58,7 @@ impl ApiProxy {
         Self {
             listener,
             network,
-            known,
+            cluster_view,
             cluster,
             joiner,
             slots,
@@ -76,7 +76,7 @@ impl Listener for ApiProxy {
         loop {
             let (stream, peer) = self.listener.accept().await?;
             // Do not await from here on: the caller may drop this future, and the connection would be dropped with it.
-            if self.known.borrow().is_some() || self.cluster.borrow().is_none() {
+            if self.cluster_view.borrow().is_some() || self.cluster.borrow().is_none() {
                 return Ok((stream, peer));
             }
             let forwarding = forward(stream, self.joiner.clone(), self.network.clone());

@@ -52,8 +52,8 @@ pub(crate) fn describe(
     record.revision = header.revision;
     record.skipped.clone_from(&found.skipped);
     record.may_be_lost = format!(
-        "every write that was acknowledged after revision {} (entry {} of term {}), which {} had at {}; what was \
-         deleted since then is back",
+        "every write that was acknowledged after revision {} (entry {} of term {}), which node {} saved in a \
+         snapshot at {}; objects deleted since then exist again",
         header.revision, header.index, header.term, header.node, record.snapshot_time,
     );
     record

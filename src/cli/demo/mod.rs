@@ -54,10 +54,10 @@ const DEADLINE_SECONDS_MAX: u64 = 86_400;
 /// Arguments of `kagero demo`.
 #[derive(Args, Debug)]
 pub struct DemoArgs {
-    /// How many pods to run
+    /// Number of pods to run
     #[arg(long, env = "KAGERO_PODS", value_name = "N", default_value = "30", value_parser = clap::value_parser!(u16).range(1..))]
     pub pods: u16,
-    /// How many nodes to run; fewer than 3 could not lose one and keep a majority
+    /// Number of nodes to run; at least 3 are needed to keep a majority after losing one
     #[arg(long, env = "KAGERO_NODES", value_name = "N", default_value = "3", value_parser = nodes)]
     pub nodes: usize,
     /// How pods run
@@ -66,7 +66,7 @@ pub struct DemoArgs {
     /// Image for the pods, only with Docker [default: a small web server, built from this program]
     #[arg(long, env = "KAGERO_IMAGE", value_name = "IMAGE")]
     pub image: Option<String>,
-    /// Seconds until the whole demo must be complete
+    /// Timeout for the whole demo, in seconds
     #[arg(
         long,
         env = "KAGERO_DEADLINE",
@@ -75,7 +75,7 @@ pub struct DemoArgs {
         value_parser = deadline
     )]
     pub deadline: u64,
-    /// What the nodes log
+    /// Log filter for the nodes
     #[arg(
         long,
         env = "KAGERO_LOG",

@@ -20,11 +20,11 @@ use crate::env::node_network::NETWORK_CAPABILITIES;
 /// Arguments of `kagero helper`.
 #[derive(Args, Debug)]
 pub struct HelperArgs {
-    /// The name of the socket at which the user's command waits
+    /// Name of the socket on which the user's command listens
     socket: String,
-    /// The id of that user
+    /// ID of that user
     user: u32,
-    /// What that command expects first
+    /// Password to send to that command first
     password: String,
 }
 

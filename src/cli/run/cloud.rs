@@ -26,7 +26,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Values of `--cloud`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CloudChoice {
-    /// Found out from the machine's firmware
+    /// Detect from the machine's firmware
     Auto,
     /// Microsoft Azure
     Azure,
@@ -34,24 +34,26 @@ pub enum CloudChoice {
     Aws,
     /// Google Cloud
     Gcp,
-    /// No cloud is asked
+    /// No cloud provider
     None,
 }
 
 /// The cloud, and what it shall do.
 #[derive(Args, Clone, Debug)]
 pub struct CloudArgs {
-    /// The cloud that announces when this machine is taken away, and knows which others are gone
+    /// Cloud provider to query for this machine's termination notices and for the state of other machines
     #[arg(long, env = "KAGERO_CLOUD", value_enum, default_value = "auto")]
     pub cloud: CloudChoice,
-    /// How many machines of each pool shall run: always, or from always to while pods wait for room. The leader starts those
-    /// that the cloud has taken, and stops idle ones. A machine's pool is its tag `kagero-pool`. All nodes need the same value
+    /// Number of machines to run in each pool: N always, and up to M while pods wait for capacity. The leader restarts
+    /// machines reclaimed by the cloud and stops idle ones. The tag `kagero-pool` sets a machine's pool. All nodes need the
+    /// same value
     #[arg(long, env = "KAGERO_MACHINES", value_name = "POOL=N[-M],…", value_delimiter = ',', value_parser = pool)]
     pub machines: Vec<(String, PoolSize)>,
-    /// What an hour of a machine costs, by its size or `default`, in any currency: for `kagero status --cost`
+    /// Hourly price per machine size (or `default`), in any currency; used by `kagero status --cost`
     #[arg(long, env = "KAGERO_MACHINE_PRICES", value_name = "SIZE=PRICE,…", value_delimiter = ',', value_parser = price)]
     pub machine_prices: Vec<(String, f64)>,
-    /// What all machines may cost in a month. Then no machine is started any more before the next one; those that run go on
+    /// Monthly budget for all machines. Once it is spent, no machine is started until the next month; running machines
+    /// continue
     #[arg(long, env = "KAGERO_MACHINE_BUDGET", value_name = "AMOUNT", value_parser = amount)]
     pub machine_budget: Option<f64>,
 }

@@ -15,17 +15,17 @@ pub struct ContainersArgs {
     /// Directory for the images of --runtime kagero; all nodes of a machine share it
     #[arg(long, env = "KAGERO_IMAGE_DIR", value_name = "DIR", default_value = edges::IMAGE_DIR)]
     pub image_dir: PathBuf,
-    /// With --runtime kagero: servers that are asked for a registry's images before the registry itself, in this order, e.g.
-    /// `docker.io=https://mirror.example`. A registry without encryption is its own mirror:
+    /// With --runtime kagero: mirrors to try, in order, before the registry itself, e.g.
+    /// `docker.io=https://mirror.example`. For a registry without TLS, list it as its own mirror:
     /// `10.0.0.2:5000=http://10.0.0.2:5000`
     #[arg(long, env = "KAGERO_REGISTRY_MIRRORS", value_name = "REGISTRY=URL,…", value_delimiter = ',', value_parser = mirror)]
     pub registry_mirrors: Vec<(String, String)>,
-    /// Serve a registry at this port of loopback: after `docker push localhost:PORT/app` on one node, pods on all nodes can
+    /// Serve a registry on this loopback port: after `docker push localhost:PORT/app` on one node, pods on all nodes can
     /// run that image. All nodes need the same value
     #[arg(long, env = "KAGERO_REGISTRY_PORT", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub registry_port: Option<u16>,
-    /// With --runtime kagero: the program that makes the containers, if not Kagero itself: /usr/sbin/runc, /usr/bin/crun or
-    /// what has their command line
+    /// With --runtime kagero: OCI runtime to use instead of the built-in one: /usr/sbin/runc, /usr/bin/crun or a program
+    /// with a compatible command line
     #[arg(long, env = "KAGERO_OCI_RUNTIME", value_name = "PATH")]
     pub oci_runtime: Option<PathBuf>,
 }

@@ -10,15 +10,15 @@ use crate::actors::ingress::acme::AcmeOptions;
 /// Where Ingresses are served, and where their certificates come from.
 #[derive(Args, Clone, Debug)]
 pub struct IngressArgs {
-    /// Where this node serves Ingresses, for HTTP and HTTPS: two ports, or two times ADDRESS:PORT; or `off`. The ports are
-    /// taken once there is an Ingress
+    /// HTTP and HTTPS listeners for Ingresses: two ports, two ADDRESS:PORT pairs, or `off`. The ports are bound once an
+    /// Ingress exists
     #[arg(long, env = "KAGERO_INGRESS", value_name = "HTTP,HTTPS", default_value = "80,443", value_parser = listen_addresses)]
     pub ingress: ListenAddresses,
-    /// Order certificates for Ingresses whose Secret is missing, and renew them. The address is given to the certificate
-    /// authority, and by setting it you agree to its terms
+    /// Email address for ACME. Enables ordering and renewing certificates for Ingresses whose Secret is missing. The
+    /// address is sent to the certificate authority, and by setting it you agree to its terms
     #[arg(long, env = "KAGERO_ACME_EMAIL", value_name = "ADDRESS", value_parser = email)]
     pub acme_email: Option<String>,
-    /// The directory of the ACME server where they are ordered
+    /// Directory URL of the ACME server that issues the certificates
     #[arg(
         long,
         env = "KAGERO_ACME_SERVER",

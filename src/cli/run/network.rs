@@ -14,21 +14,21 @@ use crate::resource::plan::SERVICE_RANGE;
 /// The cluster's ranges, and the node's addresses.
 #[derive(Args, Clone, Debug)]
 pub struct NetworkArgs {
-    /// Where pods get their addresses from: one range, or one of IPv4 and one of IPv6. Each node takes a /24 or a /64 of
-    /// it. All nodes need the same value
+    /// Address range for pods: one range, or one IPv4 and one IPv6 range. Each node is assigned a /24 or a /64 from it. All
+    /// nodes need the same value
     #[arg(long, env = "KAGERO_POD_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = "10.42.0.0/16", value_parser = pod_range)]
     pub pod_cidr: Vec<String>,
-    /// Addresses for Services: a range for each one of --pod-cidr, in the same order. All nodes need the same value, from
-    /// the cluster's beginning on
+    /// Address range for Services: one for each --pod-cidr range, in the same order. All nodes need the same value, which
+    /// cannot change after the cluster is created
     #[arg(long, env = "KAGERO_SERVICE_CIDR", value_name = "RANGE,…", value_delimiter = ',', default_value = SERVICE_RANGE, value_parser = service_range)]
     pub service_cidr: Vec<String>,
     /// The node's addresses, at most one of each family [default: that of --advertise or --listen; if the pods have
     /// another family, also that of the default route]
     #[arg(long, env = "KAGERO_NODE_IP", value_name = "ADDRESS,…", value_delimiter = ',', value_parser = node_address)]
     pub node_ip: Vec<IpAddr>,
-    /// How pods' packets travel between machines: wireguard (encrypted, UDP port 7444), overlay (VXLAN, UDP port 7443), direct
-    /// (plain routes, if all machines are on one network), or auto: wireguard where one of two machines has a public address,
-    /// otherwise overlay
+    /// Transport for pod traffic between machines: wireguard (encrypted, UDP port 7444), overlay (VXLAN, UDP port 7443),
+    /// direct (plain routes, if all machines are on one network), or auto: wireguard if either machine has a public
+    /// address, otherwise overlay
     #[arg(long, env = "KAGERO_POD_NETWORK", value_name = "MODE", default_value = "auto", value_parser = PodNetworkMode::from_str)]
     pub pod_network: PodNetworkMode,
 }

@@ -39,9 +39,9 @@ fn credential(name: &str) -> Option<PathBuf> {
 /// Values of `--audit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum AuditChoice {
-    /// Nothing
+    /// No audit log
     Off,
-    /// Requests that change something, read Secrets, lead into a container or are refused
+    /// Requests that change something, read Secrets, connect to a container or are denied
     Writes,
     /// Every request
     All,
@@ -62,18 +62,19 @@ impl AuditChoice {
 /// The cluster's secret, and what else keeps a cluster safe.
 #[derive(Args, Clone, Debug)]
 pub struct SecretArgs {
-    /// File with the cluster's secret, the same on all nodes; `kagero secret` makes it. Or a cloud's vault, which is read with the
-    /// machine's identity: `azure://VAULT/NAME`, `aws://REGION/NAME`, `gcp://PROJECT/NAME`. Needed for addresses other than
-    /// loopback [default: the systemd credential `kagero-secret`, if there is one]
+    /// File with the cluster's secret from `kagero secret`, the same on all nodes. Alternatively a cloud vault, read with
+    /// the machine's identity: `azure://VAULT/NAME`, `aws://REGION/NAME`, `gcp://PROJECT/NAME`. Required for non-loopback
+    /// addresses [default: the systemd credential `kagero-secret`, if present]
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
-    /// File with a join token, which `kagero token` makes. Use it instead of the secret for a node that only runs pods: it
-    /// never votes, and whoever breaks into it does not get the cluster's secret [default: the systemd credential `kagero-token`, if there is one]
+    /// File with a join token from `kagero token`. Use it instead of the secret for a node that only runs pods: the node
+    /// never votes, and compromising it does not expose the cluster's secret [default: the systemd credential
+    /// `kagero-token`, if present]
     #[arg(long, env = "KAGERO_TOKEN", value_name = "FILE")]
     pub token: Option<PathBuf>,
-    /// Write down who did what on this node's API: a line of JSON on standard error for each request that changes something,
-    /// reads Secrets, leads into a container or is refused (`writes`), or for every one (`all`). Never what was sent or read, unless
-    /// an admission policy or webhook adds that as an audit annotation
+    /// Audit log for this node's API: one JSON line on standard error for each request that changes something, reads
+    /// Secrets, connects to a container or is denied (`writes`), or for every request (`all`). Request and response
+    /// contents are not logged, unless an admission policy or webhook adds them as an audit annotation
     #[arg(
         long,
         env = "KAGERO_AUDIT",
@@ -82,8 +83,8 @@ pub struct SecretArgs {
         default_value = "off"
     )]
     pub audit: AuditChoice,
-    /// Accept snapshots without encryption, too, which earlier versions wrote. Use it only for the first start after an
-    /// upgrade: whoever can write to the object store can forge such a snapshot
+    /// Also accept unencrypted snapshots written by earlier versions. Use only for the first start after an upgrade: anyone
+    /// with write access to the object store can forge such a snapshot
     #[arg(long, env = "KAGERO_OPEN_SNAPSHOTS")]
     pub open_snapshots: bool,
     /// Removed. Still known, so that older configurations get an explanation

@@ -22,7 +22,7 @@ struct Acknowledgement {
 }
 
 impl Acknowledged {
-    /// Records an acknowledgement, which reported to a client that its command was applied at this index.
+    /// Records that a command was acknowledged at this index and term. Fails if it is not committed there.
     pub fn acknowledge(
         &mut self,
         id: ProposalId,
@@ -35,7 +35,9 @@ impl Acknowledged {
             entry.term == term && entry.payload == Payload::Command(command.clone())
         });
         ensure(is_committed, || {
-            format!("{id:?} was acknowledged at {index}@{term} and is not there")
+            format!(
+                "{id:?} was acknowledged at {index}@{term} but is not committed at that position"
+            )
         })?;
         let command = command.clone();
         self.0.push(Acknowledgement {

@@ -20,13 +20,13 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 ];
 
 const MACHINES: usize = 5;
-/// Longer than the seed needs to wait, load a snapshot and claim an epoch. A newer snapshot would make the seed begin
-/// these steps again.
+/// Time between snapshots. It must exceed the time that the seed takes to wait for a cluster, load a snapshot and
+/// claim an epoch, because the seed starts over if a newer snapshot appears.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
 /// One-way latency of the object store, so that the answer to the claim comes late enough.
 const STORE_LATENCY: Duration = Duration::from_millis(300);
 /// Higher latency, for runs in which the leader must reach the seed before the object store answers. The leader
-/// contacts a returned machine within two seconds.
+/// contacts a machine within two seconds after its network connection is restored.
 const HIGH_STORE_LATENCY: Duration = Duration::from_secs(2);
 /// How often to check for the claim.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -66,21 +66,25 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.inflict(DriverAction::Heal(SEED_NODE.to_owned()));
     let views = world.cluster_views();
     let revisions = views.values().map(|view| view.view.revision());
-    let claimed_at = revisions.max().unwrap_or_default();
-    until(&world, "the seed in the cluster that lives", async || {
-        let views = world.cluster_views();
-        let soft_state = &views.get(SEED_NODE)?.soft_state;
-        (soft_state.cluster.epoch == 0).then_some(())
-    })
+    let revision_at_claim = revisions.max().unwrap_or_default();
+    until(
+        &world,
+        "the seed to rejoin the running cluster",
+        async || {
+            let views = world.cluster_views();
+            let soft_state = &views.get(SEED_NODE)?.soft_state;
+            (soft_state.cluster.epoch == 0).then_some(())
+        },
+    )
     .await;
     world.bucket().add_latency(Duration::ZERO);
     until(&world, "a void claim", async || {
         world.bucket().content(VOID_CLAIM_KEY)
     })
     .await;
-    until(&world, "a snapshot since", async || {
+    until(&world, "a snapshot newer than the claim", async || {
         let (_, header) = newest_snapshot(&world)?;
-        (header.epoch == 0 && header.revision > claimed_at).then_some(())
+        (header.epoch == 0 && header.revision > revision_at_claim).then_some(())
     })
     .await;
     world.count(REQUIRED_COVERAGE[usize::from(founder_dies)], 1);

@@ -58,7 +58,8 @@ impl Readers {
     }
 }
 
-/// The versions of the objects that one node has received, or will receive when its session opens.
+/// For one node: the version of each object that was last sent to it. An update that waits for the node's session to
+/// open counts as sent.
 #[derive(Debug, Default)]
 pub(super) struct SentObjects(BTreeMap<Read, String>);
 

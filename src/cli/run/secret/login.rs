@@ -16,10 +16,11 @@ use crate::http::{Login, LoginRules};
 #[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_field_names, reason = "they are the flags' names")]
 pub struct LoginArgs {
-    /// Let people log in by this OpenID Connect provider, such as Keycloak, Dex, Entra ID or Google. All nodes need the same values
+    /// URL of the OpenID Connect provider for user login, such as Keycloak, Dex, Entra ID or Google. All nodes need the
+    /// same values
     #[arg(long, env = "KAGERO_OIDC_ISSUER_URL", value_name = "URL", value_parser = issuer_url, requires = "oidc_client_id")]
     pub oidc_issuer_url: Option<String>,
-    /// The client for which the provider makes the tokens
+    /// Client ID that tokens must be issued for
     #[arg(
         long,
         env = "KAGERO_OIDC_CLIENT_ID",
@@ -27,7 +28,7 @@ pub struct LoginArgs {
         requires = "oidc_issuer_url"
     )]
     pub oidc_client_id: Option<String>,
-    /// What in a token is the user's name, e.g. email
+    /// Token claim to use as the user name, e.g. email
     #[arg(
         long,
         env = "KAGERO_OIDC_USERNAME_CLAIM",
@@ -35,7 +36,7 @@ pub struct LoginArgs {
         default_value = "sub"
     )]
     pub oidc_username_claim: String,
-    /// What is put before users' names; - for nothing [default: nothing before an e-mail address, otherwise the provider's URL and #]
+    /// Prefix for user names; - for none [default: none for an email address, otherwise the provider's URL and #]
     #[arg(
         long,
         env = "KAGERO_OIDC_USERNAME_PREFIX",
@@ -43,16 +44,16 @@ pub struct LoginArgs {
         allow_hyphen_values = true
     )]
     pub oidc_username_prefix: Option<String>,
-    /// What in a token are the user's groups, e.g. groups
+    /// Token claim to use as the user's groups, e.g. groups
     #[arg(long, env = "KAGERO_OIDC_GROUPS_CLAIM", value_name = "CLAIM")]
     pub oidc_groups_claim: Option<String>,
-    /// What is put before groups' names, e.g. oidc:
+    /// Prefix for group names, e.g. oidc:
     #[arg(long, env = "KAGERO_OIDC_GROUPS_PREFIX", value_name = "TEXT")]
     pub oidc_groups_prefix: Option<String>,
-    /// What a token must say besides, e.g. hd=example.com
+    /// Claims that a token must contain, e.g. hd=example.com
     #[arg(long, env = "KAGERO_OIDC_REQUIRED_CLAIM", value_name = "CLAIM=VALUE,…", value_delimiter = ',', value_parser = claim)]
     pub oidc_required_claim: Vec<(String, String)>,
-    /// File with the certificate authorities of the provider's server [default: those that this machine trusts]
+    /// File with the CA certificates that verify the provider's server [default: those that this machine trusts]
     #[arg(long, env = "KAGERO_OIDC_CA_FILE", value_name = "FILE")]
     pub oidc_ca_file: Option<PathBuf>,
 }
