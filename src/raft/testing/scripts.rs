@@ -309,6 +309,7 @@ scripts! {
     election_check_quorum
     election_split
     identity
+    idle
     replication
     replication_conflict
     replication_window
