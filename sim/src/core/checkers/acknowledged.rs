@@ -145,9 +145,9 @@ mod tests {
     #[test]
     fn acknowledgement_without_commit_is_refused() {
         let (_, verdict) = acknowledge_write(&history_with(&[1], &[]));
-        assert!(violation_text(verdict).contains("is not there"));
+        assert!(violation_text(verdict).contains("is not committed"));
         let (_, verdict) = acknowledge_write(&committed("another"));
-        assert!(violation_text(verdict).contains("is not there"));
+        assert!(violation_text(verdict).contains("is not committed"));
     }
 
     #[test]

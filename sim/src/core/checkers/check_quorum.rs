@@ -1,10 +1,11 @@
 //! A leader must step down if it has not heard from a quorum for an election timeout (dissertation 6.2). Its clients
-//! then ask another peer. The timeout is measured on the leader's own clock.
+//! then ask another peer. The timeout is measured on the leader's own clock. An idle leader's announced pause
+//! does not count, if the member has answered since the pause before.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kagero::raft::{Index, PeerId, Role, Term};
+use kagero::raft::{Index, Message, PeerId, Role, Term};
 
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 
@@ -14,6 +15,8 @@ struct LeaderState {
     since: Duration,
     configuration: (Index, Duration),
     last_contact: BTreeMap<PeerId, Duration>,
+    /// When the last pause that excuses each member's silence began.
+    last_pause: BTreeMap<PeerId, Duration>,
 }
 
 /// When each leader last heard from each peer, by the leader's own clock.
@@ -39,6 +42,7 @@ impl CheckQuorum {
                 since: step.local,
                 configuration: (index, step.local),
                 last_contact: BTreeMap::new(),
+                last_pause: BTreeMap::new(),
             });
         if state.term != raft.term() {
             (state.term, state.since) = (raft.term(), step.local);
@@ -52,19 +56,24 @@ impl CheckQuorum {
         if !matches!(step.cause.why, CauseKind::Tick) {
             return Ok(());
         }
-        let mut silence_max = step.config.election_timeout + step.config.heartbeat;
-        if !step.config.idle_pause().is_zero() {
-            // An idle leader pauses its heartbeats. A member may answer at the start of a pause. The leader may begin a
-            // second pause up to half a timeout after the first pause ends.
-            silence_max += 2 * step.config.idle_pause() + step.config.election_timeout / 2;
+        for envelope in &step.ready.messages {
+            let member = envelope.to;
+            let has_answered = state.last_contact.get(&member) >= state.last_pause.get(&member);
+            if envelope.message == Message::Idle && has_answered {
+                state.last_pause.insert(member, step.local);
+            }
         }
+        let silence_max = step.config.election_timeout + step.config.heartbeat;
         let is_recent = |at: Duration| step.local.saturating_sub(at) <= silence_max;
         if is_recent(state.since) || is_recent(state.configuration.1) {
             return Ok(());
         }
         let has_recent_contact = |peer| {
             let at = state.last_contact.get(&peer);
-            peer == step.peer || at.is_some_and(|at| is_recent(*at))
+            let pause = state.last_pause.get(&peer);
+            peer == step.peer
+                || at.is_some_and(|at| is_recent(*at))
+                || pause.is_some_and(|began| is_recent(*began + step.config.idle_pause()))
         };
         ensure(is_quorum(log.configuration(), has_recent_contact), || {
             format!("n{} leads on and hears no quorum", step.peer.0)
