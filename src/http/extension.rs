@@ -86,13 +86,11 @@ pub(super) async fn forward(
         ))
     };
     let sending = send(&context, &view, &extension, &identity.user, outgoing);
-    let upstream = match tokio::time::timeout(HEAD_TIMEOUT, sending).await {
-        Ok(upstream) => upstream.map_err(|error| unavailable(&error.to_string()))?,
-        Err(_) => {
-            let seconds = HEAD_TIMEOUT.as_secs();
-            return Err(unavailable(&format!("it took {seconds} s")));
-        }
+    let Ok(upstream) = tokio::time::timeout(HEAD_TIMEOUT, sending).await else {
+        let seconds = HEAD_TIMEOUT.as_secs();
+        return Err(unavailable(&format!("it took {seconds} s")));
     };
+    let upstream = upstream.map_err(|error| unavailable(&error.to_string()))?;
     if let Some(why) = rejection_reason(upstream.status()) {
         return Err(unavailable(why));
     }
