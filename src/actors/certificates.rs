@@ -2,7 +2,7 @@
 //! secret, but only the leader signs.
 //!
 //! As in Kubernetes, a user who may approve such requests can create users with any name. But no certificate is issued
-//! for the group `system:masters`. That group's rights do not come from a role, so nobody could revoke them.
+//! for the group `system:masters`. That group's rights do not come from a role, so no change of roles revokes them.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -88,7 +88,7 @@ async fn open_log(
 
 /// Forwards chunks until the log ends or the client disconnects. This function keeps reading from the pod's node even
 /// while the client reads nothing. A client may pause for hours, but a connection between nodes counts as dead if
-/// nobody reads from it.
+/// the receiving node stops reading from it.
 async fn forward_chunks(
     outbox: Outbox<FromDialler>,
     mut inbox: Inbox<FromListener>,

@@ -15,7 +15,7 @@ use crate::env::machine::memory_total_bytes;
 /// counts only among siblings.
 pub(super) const ROOT_CGROUP: &str = "/kagero";
 /// The CPU weight of all pods together: that of one requested CPU. With cgroup v2 it is 39, against 100 for
-/// `system.slice`; with v1 the two are equal. Pods still get all CPU time that nobody else wants.
+/// `system.slice`; with v1 the two are equal. Pods still get all CPU time that the system leaves idle.
 const CPU_SHARES: u64 = 1_024;
 /// The memory that pods leave to the system, in bytes. It is twice the eviction threshold (`agent/supplies.rs`). A much
 /// larger reserve would keep the machine above that threshold, and pods would always be killed instead of evicted.
