@@ -65,7 +65,8 @@ class Client:
         self.headers = "Host: localhost\r\nContent-Type: application/json\r\n" + (f"Authorization: Bearer {token}\r\n" if token else "")
 
     def send(self, method, path, body=""):
-        self.socket.sendall(f"{method} {path} HTTP/1.1\r\n{self.headers}Content-Length: {len(body)}\r\n\r\n{body}".encode())
+        body = body.encode() if isinstance(body, str) else body
+        self.socket.sendall(f"{method} {path} HTTP/1.1\r\n{self.headers}Content-Length: {len(body)}\r\n\r\n".encode() + body)
 
     def head(self):
         head = b""

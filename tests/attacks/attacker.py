@@ -1,0 +1,75 @@
+"""The client that attacks use. It has an administrator's rights, and counts the answers that it gets."""
+
+import collections
+import json
+import threading
+import time
+
+from cluster import NODES, Broken, Client, expect
+
+MERGE_PATCH = "application/merge-patch+json"
+PODS = "/api/v1/namespaces/default/pods"
+
+
+def pod_spec(**fields):
+    """The spec of a pod that only waits."""
+    return {"terminationGracePeriodSeconds": 0, "containers": [{"name": "c", "image": "i", "command": ["sleep", "600"]}]} | fields
+
+
+class Attacker:
+    def __init__(self, cluster):
+        self.cluster, self.leader = cluster, cluster.leader()
+        self.follower = next(node for node in NODES if node != self.leader)
+        self.codes, self.refusals, self.own = collections.Counter(), {}, threading.local()
+
+    def connect(self, node=None):
+        """A new connection, by default to the leader."""
+        return Client(node or self.leader, self.cluster.tls)
+
+    def ask(self, method, path, body="", content_type="application/json", headers="", node=None):
+        """Returns the status code and the answer; the code is 0 if the connection broke. Each thread keeps its own connections.
+
+        `body` is text, bytes, or a value for JSON. Each line of `headers` ends with CR LF.
+        """
+        if not isinstance(body, (str, bytes)):
+            body = json.dumps(body, separators=(",", ":"))
+        clients, node = vars(self.own), node or self.leader
+        try:
+            client = clients.pop(node, None) or self.connect(node)
+            client.headers = f"Host: localhost\r\nContent-Type: {content_type}\r\n{headers}"
+            code, answer = client.ask(method, path, body)
+            if code < 400:
+                clients[node] = client
+        except (OSError, Broken) as error:
+            code, answer = 0, str(error).encode()
+        self.codes[code] += 1
+        if not 200 <= code < 400:
+            self.refusals.setdefault(code, answer[:300].decode(errors="replace"))
+        return code, answer
+
+    def must(self, *request, **options):
+        """Like `ask`, for a request that an attack depends on. Returns the decoded answer."""
+        code, answer = self.ask(*request, **options)
+        expect(200 <= code < 300, f"{request[0]} {request[1][:100]}: {code} {answer[:500]}")
+        return json.loads(answer)
+
+    def repeat(self, action, times, threads=8, seconds=20):
+        """Calls `action` with each number below `times`, in several threads. Starts no call after `seconds`."""
+        end, numbers, errors = time.monotonic() + seconds, iter(range(times)), []
+
+        def work():
+            try:
+                for number in numbers:
+                    if errors or time.monotonic() > end:
+                        return
+                    action(number)
+            except Exception as error:
+                errors.append(error)
+
+        workers = [threading.Thread(target=work) for _ in range(threads)]
+        for worker in workers:
+            worker.start()
+        for worker in workers:
+            worker.join()
+        if errors:
+            raise errors[0]

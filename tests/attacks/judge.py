@@ -1,0 +1,153 @@
+"""Runs each attack on a new cluster, and judges what it does to the nodes and to another client."""
+
+import importlib
+import multiprocessing
+import os
+import re
+import signal
+import sys
+import time
+import traceback
+from pathlib import Path
+
+from attacker import Attacker
+from cluster import MAPS, NODES, Broken, Cluster
+
+# The quota of a machine with 1.5 GB, and what a node may then take.
+STATE_QUOTA, MEMORY_MB_MAX = "128Mi", 1_000
+# Protects the machine that runs the attacks.
+MEMORY_MB_KILL = 3_000
+WAIT_SECONDS_MAX = 2
+ATTACK_SECONDS_MAX = 90
+# Controllers and agents act after the last request.
+AFTER_SECONDS = 2
+PAUSE_SECONDS = 0.1
+NO_ATTACKS = ["attacker", "judge"]
+
+
+class Bystander:
+    """Another client of one node, in a process of its own. It reads and writes a small object, and notes its longest waits."""
+
+    def __init__(self, cluster, node):
+        self.node = node
+        # When the current request began, the longest read, and the longest write.
+        self.figures = multiprocessing.Array("d", [time.monotonic(), 0, 0], lock=False)
+        client = cluster.client(node)
+        self.process = multiprocessing.Process(target=self.watch, args=(cluster, client, client.create("0" * 256)), daemon=True)
+        self.process.start()
+
+    def watch(self, cluster, client, name):
+        for number in range(sys.maxsize):
+            is_write = number % 2
+            self.figures[0] = time.monotonic()
+            body = f'{{"metadata":{{"name":"{name}"}},"data":{{"a":"{number:0256}"}}}}'
+            # A refusal that clients repeat by themselves counts as waiting. An administrator can cause the others on purpose.
+            while (code := self.ask(client, "PUT" if is_write else "GET", f"{MAPS}/{name}", body * is_write)) in (0, 429, 503, 504):
+                time.sleep(PAUSE_SECONDS)
+                try:
+                    client = client if code else cluster.client(self.node)
+                except OSError:
+                    pass  # the next request fails too
+            self.figures[1 + is_write] = max(self.figures[1 + is_write], time.monotonic() - self.figures[0])
+            time.sleep(PAUSE_SECONDS)
+
+    @staticmethod
+    def ask(client, *request):
+        try:
+            return client.ask(*request)[0]
+        except (OSError, Broken):
+            return 0
+
+    def stop(self):
+        """Returns the longest read and the longest write, in seconds. A request that still waits counts as a read."""
+        waiting = time.monotonic() - self.figures[0] - PAUSE_SECONDS
+        self.process.kill()
+        return max(self.figures[1], waiting), self.figures[2]
+
+
+def peak_mb(process_id):
+    found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{process_id}/status").read_text())
+    return int(found[1]) * 1_024 // 10**6 if found else 0
+
+
+def attack_in_process(attack, cluster):
+    attacker = Attacker(cluster)
+    try:
+        attack(attacker)
+    finally:
+        print(f"  answers: {dict(attacker.codes)}", *(f"{code}: {text}" for code, text in attacker.refusals.items()), sep="\n    ")
+
+
+def harms(attack):
+    """Runs one attack, prints its figures, and returns what went wrong."""
+    with Cluster() as cluster:
+        cluster.flags += ["--state-quota", STATE_QUOTA]
+        cluster.start()
+        terms, peaks = cluster.total("kagero_raft_term"), dict.fromkeys(NODES, 0)
+        bystanders = [Bystander(cluster, node) for node in NODES]
+        attacking = multiprocessing.Process(target=attack_in_process, args=(attack, cluster))
+        attacking.start()
+        end = time.monotonic() + ATTACK_SECONDS_MAX
+        while time.monotonic() < end and (alive := [node for node in NODES if cluster.processes[node].poll() is None]) == NODES:
+            for node in NODES:
+                peaks[node] = max(peaks[node], peak_mb(cluster.processes[node].pid))
+                if peaks[node] > MEMORY_MB_KILL:
+                    cluster.processes[node].kill()
+            if not attacking.is_alive():
+                end = min(end, time.monotonic() + AFTER_SECONDS)
+            time.sleep(PAUSE_SECONDS)
+        read, write = map(max, zip(*(bystander.stop() for bystander in bystanders)))
+        attacking.kill()
+        print(f"  another client's longest read {read:.2f} s, write {write:.2f} s; memory {list(peaks.values())} MB")
+        logs = "".join(log.read_text(errors="replace") for log in cluster.folder.glob("*.log"))
+        if folder := os.environ.get("LOGS"):
+            Path(folder, f"{attack.__name__}.log").write_text(logs)
+        checks = [
+            (alive != NODES, "a node ended"),
+            ("panicked" in logs, f"a panic: {logs[max(0, logs.find('panicked')):][:300]}"),
+            (max(read, write) > WAIT_SECONDS_MAX, f"another client waited more than {WAIT_SECONDS_MAX} s"),
+            (max(peaks.values()) > MEMORY_MB_MAX, f"a node took more than {MEMORY_MB_MAX} MB"),
+            (alive == NODES and attacking.exitcode != 0, "the attack did not finish, so it proves nothing"),
+        ]
+        found = [harm for has_happened, harm in checks if has_happened]
+        return found or ["there was an election"] * (cluster.total("kagero_raft_term") != terms)
+
+
+def attacks(names):
+    """The attacks with these names. An attack is a function of a file whose only parameter is `attacker`."""
+    for name in names or sorted(file.stem for file in Path(__file__).parent.glob("*.py") if file.stem not in NO_ATTACKS):
+        file, _, wanted = name.partition(".")
+        functions = vars(importlib.import_module(file)).values()
+        found = [one for one in functions if hasattr(one, "__code__") and one.__code__.co_varnames[: one.__code__.co_argcount] == ("attacker",)]
+        found = [(f"{file}.{one.__name__}", one) for one in found if one.__module__ == file and wanted in ("", one.__name__)]
+        yield from found or sys.exit(f"there is no attack {name}")
+
+
+def main():
+    failed, chosen = [], list(attacks(sys.argv[1:]))
+    for name, attack in chosen:
+        print(name)
+        try:
+            found = harms(attack)
+        except (Broken, OSError):
+            found = [traceback.format_exc(limit=-1)]
+        # Ends the pods that the nodes have left. They are in this PID namespace, which `run` made.
+        for process in multiprocessing.active_children():
+            process.kill()
+        for entry in Path("/proc").glob("[0-9]*"):
+            if int(entry.name) not in (1, os.getpid()):
+                try:
+                    os.kill(int(entry.name), signal.SIGKILL)
+                except ProcessLookupError:
+                    pass  # it has ended meanwhile
+        if found:
+            print("  FAILED: " + "; ".join(found))
+            failed.append(name)
+    print(f"{len(chosen) - len(failed)} passed, {len(failed)} failed", *failed)
+    sys.exit(bool(failed))
+
+
+if __name__ == "__main__":
+    if Path("/proc/1/cmdline").read_bytes().count(b"tests/attacks/judge.py") == 0:
+        sys.exit("start this with tests/attacks/run: it ends all other processes of its PID namespace")
+    main()
