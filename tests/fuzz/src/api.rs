@@ -1,6 +1,6 @@
 //! [`Api`] runs the API server on a small cluster without consensus. The state is reset before each fuzz input.
 
-use std::cell::OnceCell;
+use std::cell::Cell;
 use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -51,14 +51,14 @@ impl Answer {
 pub fn with_api<T>(action: impl FnOnce(&Api) -> T) -> T {
     thread_local! {
         // Never dropped, because actix-web would use other thread-local variables that may be gone by then.
-        static API: OnceCell<ManuallyDrop<Api>> = const { OnceCell::new() };
+        static API: Cell<Option<ManuallyDrop<Rc<Api>>>> = const { Cell::new(None) };
     }
-    API.with(|api| {
-        let api = api.get_or_init(|| ManuallyDrop::new(Api::start()));
-        let restored = api.system.block_on(api.backend.send(RestoreState));
-        restored.expect("the backend runs as long as the thread");
-        action(api)
-    })
+    let restore = |api: &Api| api.system.block_on(api.backend.send(RestoreState)).is_ok();
+    // A panic in an earlier input may have ended the backend.
+    let running = API.take().filter(|api| restore(api));
+    let api = running.map_or_else(|| Rc::new(Api::start()), ManuallyDrop::into_inner);
+    API.set(Some(ManuallyDrop::new(Rc::clone(&api))));
+    action(&api)
 }
 
 impl Api {

@@ -1,6 +1,8 @@
 //! Target `body`: an object as a client sends it. Protobuf begins with its magic bytes, JSON with `{`; anything else is
 //! YAML.
 
+use std::cmp::Reverse;
+
 use kagero::resource::kinds::registry::{self, Kind};
 
 use crate::api::{JSON, with_api};
@@ -28,12 +30,14 @@ pub fn run(data: &[u8]) {
     });
 }
 
-/// The first kind that the input names.
+/// The first kind that the input names. `PodTemplate` counts as that kind, and not as `Pod`.
 fn kind(data: &[u8]) -> &'static Kind {
     let text = String::from_utf8_lossy(&data[..data.len().min(KIND_BYTES_MAX)]);
     let mentions = registry::kinds().iter();
     let mentions = mentions.filter_map(|kind| Some((text.find(kind.kind)?, kind)));
-    let first = mentions.min_by_key(|(at, _)| *at).map(|(_, kind)| kind);
+    let first = mentions
+        .min_by_key(|(at, kind)| (*at, Reverse(kind.kind.len())))
+        .map(|(_, kind)| kind);
     first.unwrap_or_else(|| registry::find("", "v1", "configmaps").expect("ConfigMaps are served"))
 }
 

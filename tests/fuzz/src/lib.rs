@@ -8,7 +8,9 @@
 mod api;
 mod body;
 mod cel;
+mod cluster;
 mod custom;
+pub mod mutate;
 mod patch;
 mod peer;
 mod pod;
@@ -21,7 +23,7 @@ mod support;
 pub type Target = fn(&[u8]);
 
 /// All targets by name; each has a corpus of the same name.
-pub const TARGETS: [(&str, Target); 8] = [
+pub const TARGETS: [(&str, Target); 9] = [
     ("body", body::run),
     ("patch", patch::run),
     ("query", query::run),
@@ -30,6 +32,7 @@ pub const TARGETS: [(&str, Target); 8] = [
     ("cel", cel::run),
     ("custom", custom::run),
     ("proof", proof::run),
+    ("cluster", cluster::run),
 ];
 
 #[cfg(test)]
@@ -92,5 +95,10 @@ mod tests {
     #[test]
     fn the_corpus_of_proof_passes() {
         replay("proof");
+    }
+
+    #[test]
+    fn the_corpus_of_cluster_passes() {
+        replay("cluster");
     }
 }

@@ -1,0 +1,256 @@
+//! [`Mutator`] changes the JSON in an input so that it stays JSON.
+//!
+//! libFuzzer's own changes of single bytes mostly give syntax errors, which never get past the parser. If the JSON
+//! names its `apiVersion` and `kind`, new values have the type that the schema gives their field.
+
+use kagero::resource::schema::{self, Leaf, Shape};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use serde_json::{Map, Value, json};
+
+/// How many levels of objects a new value may have.
+const NEW_LEVELS_MAX: usize = 4;
+#[rustfmt::skip]
+const NUMBERS: [i64; 19] = [
+    0, 1, 2, 3, 5, 60, 80, 100, 101, 65_535, 65_536, 100_000, -1, 2_147_483_646, 2_147_483_647, -2_147_483_648,
+    9_223_372_036, i64::MAX, i64::MIN,
+];
+#[rustfmt::skip]
+const QUANTITIES: [&str; 12] = [
+    "0", "1", "1n", "100m", "64Mi", "-1", "1e18", "1e100", "7Ei", "9223372036854775807", "9223372036854775807m", "0.1Ki",
+];
+#[rustfmt::skip]
+const TIMES: [&str; 7] = [
+    "0001-01-01T00:00:00", "1970-01-01T00:00:00", "2025-12-31T23:59:00", "2026-01-01T00:00:00", "2026-01-01T01:00:00",
+    "2300-01-01T00:00:00", "9999-12-30T22:00:00",
+];
+#[rustfmt::skip]
+const TEXTS: [&str; 32] = [
+    "", "a", "web", "n1", "default", "*", "é", "0", "1", "-1", "0-2,4", "2147483647", "9223372036854775807", "50%",
+    "2147483647%", "10.0.0.1", "10.0.0.0/8", "::1", "::/0", "/a", "..", "cpu", "memory", "True", "False", "In",
+    "Exists", "* * * * *", "@every 1s", "a.example.com", "$(A)", "self == oldSelf",
+];
+
+/// Changes inputs that are JSON, or that have lines of the form `WORD JSON`.
+pub struct Mutator {
+    /// More values for fields of type string.
+    texts: Vec<String>,
+}
+
+/// One change of one JSON document.
+struct Change<'a> {
+    chance: StdRng,
+    texts: &'a [String],
+    /// The whole input. Its words are the names that its objects know each other by.
+    input: &'a str,
+}
+
+impl Mutator {
+    /// `texts` has one value for string fields on each line.
+    pub fn new(texts: &str) -> Self {
+        let texts = texts.lines().map(str::to_owned).collect();
+        Self { texts }
+    }
+
+    /// Returns the changed input. `None` leaves the change to libFuzzer: always if the input has no JSON, and for a
+    /// quarter of the other seeds.
+    pub fn mutate(&self, input: &[u8], seed: u64) -> Option<Vec<u8>> {
+        let input = std::str::from_utf8(input).ok()?;
+        let mut change = Change {
+            chance: StdRng::seed_from_u64(seed),
+            texts: &self.texts,
+            input,
+        };
+        if change.one_in(4) {
+            return None;
+        }
+        if let Some(changed) = change.document(input) {
+            return Some(changed.into_bytes());
+        }
+        let mut lines: Vec<String> = input.lines().map(str::to_owned).collect();
+        let at = change.index(lines.len())?;
+        let start = lines[at].find(['{', '['])?;
+        let changed = lines[at][..start].to_owned() + &change.document(&lines[at][start..])?;
+        if change.one_in(8) {
+            let later = change.chance.random_range(at + 1..=lines.len());
+            lines.insert(later, changed);
+        } else {
+            lines[at] = changed;
+        }
+        Some(lines.join("\n").into_bytes())
+    }
+}
+
+impl Change<'_> {
+    fn one_in(&mut self, times: u32) -> bool {
+        self.chance.random_ratio(1, times)
+    }
+
+    fn index(&mut self, length: usize) -> Option<usize> {
+        (length > 0).then(|| self.chance.random_range(0..length))
+    }
+
+    fn choose<T: Copy>(&mut self, values: &[T]) -> T {
+        *values.choose(&mut self.chance).unwrap()
+    }
+
+    fn document(&mut self, text: &str) -> Option<String> {
+        let mut value: Value = serde_json::from_str(text).ok()?;
+        let (version, kind) = (value["apiVersion"].as_str(), value["kind"].as_str());
+        let is_root =
+            |root: &&schema::Root| Some(root.api_version()) == version && Some(root.kind) == kind;
+        let root = schema::roots().iter().find(is_root);
+        self.change(
+            &mut value,
+            root.map(|root| Shape::One(Leaf::Object(root.id))),
+        );
+        Some(value.to_string())
+    }
+
+    /// Changes the value, or a part of it.
+    fn change(&mut self, value: &mut Value, shape: Option<Shape>) {
+        match value {
+            Value::Object(fields) => self.change_object(fields, shape),
+            Value::Array(items) => {
+                let shape = shape.map(Shape::element);
+                match (self.index(items.len()), self.chance.random_range(0..10)) {
+                    (None, _) | (_, 0) => items.push(self.new_value(shape, NEW_LEVELS_MAX)),
+                    (Some(at), 1) => drop(items.remove(at)),
+                    (Some(at), 2) => {
+                        items.push(items[at].clone());
+                        self.change(&mut items[at], shape);
+                    }
+                    (Some(at), _) => self.change(&mut items[at], shape),
+                }
+            }
+            Value::String(_) if shape.is_none() && !self.one_in(4) => *value = json!(self.text()),
+            Value::Number(_) if shape.is_none() && !self.one_in(4) => {
+                *value = json!(self.choose(&NUMBERS))
+            }
+            _ => *value = self.new_value(shape, NEW_LEVELS_MAX),
+        }
+    }
+
+    fn change_object(&mut self, fields: &mut Map<String, Value>, shape: Option<Shape>) {
+        let known = match shape {
+            Some(Shape::One(Leaf::Object(id))) => id.get().fields(),
+            _ => &[],
+        };
+        let shape_of = |name: &str| match shape? {
+            Shape::One(_) => Some(known.iter().find(|field| field.name == name)?.shape),
+            map => Some(map.element()),
+        };
+        // A part with more in it is chosen more often.
+        let weighed: Vec<_> = fields
+            .iter()
+            .map(|(name, part)| (name.clone(), count(part)))
+            .collect();
+        let existing = weighed.choose_weighted(&mut self.chance, |(_, weight)| *weight);
+        match (existing, self.chance.random_range(0..12)) {
+            (Err(_), _) | (_, 0..4) => {
+                let field = known.choose(&mut self.chance);
+                let name = field.map_or_else(|| self.text(), |field| field.name.to_owned());
+                let value = self.new_value(shape_of(&name), NEW_LEVELS_MAX);
+                fields.entry(name).or_insert(value);
+            }
+            (Ok((name, weight)), 4) if *weight < 8 => drop(fields.remove(name)),
+            (Ok((name, _)), _) => self.change(&mut fields[name], shape_of(name)),
+        }
+    }
+
+    fn new_value(&mut self, shape: Option<Shape>, levels: usize) -> Value {
+        let any = [
+            Leaf::String,
+            Leaf::Int64,
+            Leaf::Bool,
+            Leaf::Raw,
+            Leaf::Fields,
+        ];
+        let shape = shape.unwrap_or_else(|| Shape::One(self.choose(&any)));
+        let leaf = match shape {
+            Shape::One(leaf) => leaf,
+            Shape::List(_) => return json!([self.new_value(Some(shape.element()), levels)]),
+            Shape::Map(_) | Shape::MapOfLists(_) => {
+                return json!({self.text(): self.new_value(Some(shape.element()), levels)});
+            }
+        };
+        match leaf {
+            Leaf::IntOrString if self.one_in(2) => {
+                json!(self.choose(&["0%", "50%", "100%", "2147483647%", "http"]))
+            }
+            Leaf::Int32 | Leaf::Int64 | Leaf::Number | Leaf::IntOrString => {
+                json!(self.choose(&NUMBERS))
+            }
+            Leaf::String => json!(self.text()),
+            Leaf::Bool => json!(self.one_in(2)),
+            Leaf::Quantity => json!(self.choose(&QUANTITIES)),
+            Leaf::Time => json!(format!("{}Z", self.choose(&TIMES))),
+            Leaf::MicroTime => json!(format!("{}.000001Z", self.choose(&TIMES))),
+            Leaf::Bytes => json!(self.choose(&["", "YQ==", "/w=="])),
+            Leaf::Raw | Leaf::Fields => self
+                .choose(&["null", "{}", "[]", "[{}]", "0.5"])
+                .parse()
+                .unwrap(),
+            Leaf::Object(id) => {
+                let (mut object, fields) = (Map::new(), id.get().fields());
+                for field in fields.iter().filter(|_| levels > 0) {
+                    let is_required = field.presence == schema::Presence::Required;
+                    if is_required || self.one_in(fields.len() as u32) {
+                        object.insert(
+                            field.name.to_owned(),
+                            self.new_value(Some(field.shape), levels - 1),
+                        );
+                    }
+                }
+                Value::Object(object)
+            }
+        }
+    }
+
+    fn text(&mut self) -> String {
+        let from_input: Vec<&str> = self.input.split('"').skip(1).step_by(2).collect();
+        let text = match self.chance.random_range(0..16) {
+            0 => return "a".repeat(self.choose(&[52, 63, 64, 253])),
+            1..6 => from_input.choose(&mut self.chance).copied(),
+            6..11 => self.texts.choose(&mut self.chance).map(String::as_str),
+            _ => None,
+        };
+        text.unwrap_or_else(|| self.choose(&TEXTS)).to_owned()
+    }
+}
+
+/// The number of values in a value, with itself.
+fn count(value: &Value) -> usize {
+    1 + match value {
+        Value::Object(fields) => fields.values().map(count).sum(),
+        Value::Array(items) => items.iter().map(count).sum(),
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changed_lines_stay_json_and_get_fields_of_their_kind() {
+        let input = r#"put {"apiVersion":"batch/v1","kind":"Job","spec":{"parallelism":1}}"#;
+        let mutator = Mutator::new("");
+        let changed = (0..2_000).filter_map(|seed| mutator.mutate(input.as_bytes(), seed));
+        let changed: Vec<_> = changed
+            .map(|bytes| String::from_utf8(bytes).unwrap())
+            .collect();
+        let json = |line: &str| line.strip_prefix("put ").unwrap().parse::<Value>().unwrap();
+        let jobs: Vec<_> = changed
+            .iter()
+            .flat_map(|text| text.lines())
+            .map(json)
+            .collect();
+        assert!(jobs.iter().any(|job| job["spec"]["completions"].is_i64()));
+        assert!(
+            jobs.iter()
+                .any(|job| job["spec"]["parallelism"] == i32::MAX)
+        );
+    }
+}
