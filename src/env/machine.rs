@@ -91,8 +91,7 @@ impl Machine for ThisMachine {
             })
         });
         let pids = || {
-            let capacity = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok()?;
-            let capacity = capacity.trim().parse().ok()?;
+            let capacity = pids_max()?;
             let used = u64::from(LoadAverage::current().ok()?.max);
             let available = u64::saturating_sub(capacity, used);
             Some(Supply {
@@ -145,6 +144,19 @@ pub fn disk_written_bytes(process: &Process) -> ProcResult<u64> {
 /// The machine's memory in bytes.
 pub fn memory_total_bytes() -> ProcResult<u64> {
     Ok(Meminfo::current()?.mem_total)
+}
+
+/// The most processes and threads that this machine can have: the lower of the kernel's two limits.
+pub(super) fn pids_max() -> Option<u64> {
+    ["pid_max", "threads-max"]
+        .into_iter()
+        .filter_map(kernel_setting)
+        .min()
+}
+
+fn kernel_setting(name: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
+    text.trim().parse().ok()
 }
 
 /// A metric family, and the function that reads it.
@@ -402,6 +414,14 @@ mod tests {
         drop(files);
         // Tests that run in parallel also open and close some files.
         assert!(after >= before + 30.0, "{before} → {after}");
+    }
+
+    #[test]
+    fn the_supply_of_process_ids_is_within_both_limits_of_the_kernel() {
+        let capacity = ThisMachine.supplies()[&NodeResource::Pids].capacity;
+        for name in ["pid_max", "threads-max"] {
+            assert!(capacity <= kernel_setting(name).unwrap(), "{name}");
+        }
     }
 
     #[test]

@@ -4,12 +4,10 @@
 //! The limits of [`ROOT_CGROUP`] depend only on the machine, so all its nodes write the same values. They do not change
 //! a node's allocatable resources.
 
-use std::fs;
-
 use kagero_containers::{Resources, limit_cgroup};
 use tracing::warn;
 
-use crate::env::machine::memory_total_bytes;
+use crate::env::machine::{memory_total_bytes, pids_max};
 
 /// The parent of the cgroups of all nodes on this machine. It is a sibling of systemd's `system.slice`, and a CPU weight
 /// counts only among siblings.
@@ -34,7 +32,7 @@ const CONTAINER_PIDS_MAX: u64 = 32_768;
 /// limit, logs one warning; pods then run without that limit.
 pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
     let memory_bytes = memory_total_bytes().ok();
-    let machine = machine_limits(memory_bytes, machine_pids_max());
+    let machine = machine_limits(memory_bytes, pids_max());
     // Also written if nothing is reserved, to replace the limit of an earlier start. A node that reserves everything
     // fails to start later; it must not kill its running pods before that.
     let node = Resources {
@@ -52,7 +50,7 @@ pub(super) fn apply(node_cgroup: &str, reserved_memory_bytes: u64) {
 
 /// A quarter of the machine's process ids, at most [`CONTAINER_PIDS_MAX`]: a fork bomb must leave some for other pods.
 pub(super) fn container_pids_max() -> u64 {
-    machine_pids_max().map_or(CONTAINER_PIDS_MAX, |pid_max| {
+    pids_max().map_or(CONTAINER_PIDS_MAX, |pid_max| {
         (pid_max / 4).min(CONTAINER_PIDS_MAX)
     })
 }
@@ -67,19 +65,6 @@ fn machine_limits(memory_bytes: Option<u64>, pids: Option<u64>) -> Resources {
         memory_bytes: memory_bytes.map(|total| total - memory_reserve(total)),
         pids: pids.map(|total| total - pids_reserve(total).min(total / 2)),
     }
-}
-
-/// The most processes and threads that this machine can have.
-fn machine_pids_max() -> Option<u64> {
-    ["pid_max", "threads-max"]
-        .into_iter()
-        .filter_map(kernel_setting)
-        .min()
-}
-
-fn kernel_setting(name: &str) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
-    text.trim().parse().ok()
 }
 
 #[cfg(test)]
