@@ -1,5 +1,7 @@
-//! [`every`]: periodic work of an actor.
+//! [`every`] and [`every_varying`]: periodic work of an actor.
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -20,4 +22,43 @@ pub(super) fn every<A: Actor<Context = Context<A>>>(
     });
     let working = fut::wrap_stream(ticks).map(move |(), actor: &mut A, ctx| work(actor, ctx));
     ctx.spawn(working.finish())
+}
+
+/// Like [`every`], but the period depends on the actor's state. `period` is called now, and after each call of `work`.
+pub(super) fn every_varying<A: Actor<Context = Context<A>>>(
+    actor: &A,
+    ctx: &mut Context<A>,
+    period: fn(&A) -> Duration,
+    work: fn(&mut A, &mut Context<A>),
+) -> VaryingTimer {
+    let timer = VaryingTimer::default();
+    timer.set(actor, ctx, period, work);
+    timer
+}
+
+/// The timer of [`every_varying`]. It holds the handle of the next call. Dropping this value does not stop the timer.
+#[derive(Clone, Default)]
+pub(super) struct VaryingTimer(Rc<Cell<SpawnHandle>>);
+
+impl VaryingTimer {
+    /// Stops the timer. This has no effect inside the timer's own `work`.
+    pub(super) fn cancel<A: Actor<Context = Context<A>>>(&self, ctx: &mut Context<A>) {
+        ctx.cancel_future(self.0.get());
+    }
+
+    fn set<A: Actor<Context = Context<A>>>(
+        &self,
+        actor: &A,
+        ctx: &mut Context<A>,
+        period: fn(&A) -> Duration,
+        work: fn(&mut A, &mut Context<A>),
+    ) {
+        let timer = self.clone();
+        let fire = move |actor: &mut A, ctx: &mut Context<A>| {
+            work(actor, ctx);
+            timer.set::<A>(actor, ctx, period, work);
+        };
+        let next = ctx.run_later(timers::delay(period(actor)), fire);
+        self.0.set(next);
+    }
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::formation::{
     BootstrapDelay, all_have_answered, ask_identity, seed_conflict, silent_seeds,
 };
+use crate::actors::periodic::every_varying;
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::wire::{Contact, Identity};
 use crate::actors::raft::peer::StartRaft;
@@ -265,16 +266,14 @@ impl Joiner {
         }
     }
 
-    /// Starts a round now and then periodically. While the leader has a session with this node, a round does nothing,
-    /// so the period is longer.
-    fn repeat_rounds(&mut self, ctx: &mut Context<Self>) {
-        self.start_round(ctx);
-        let period = if self.registered && self.disconnected_at.is_none() {
+    /// The time until the next round. While the leader has a session with this node, a round does nothing, so the
+    /// period is longer.
+    fn round_period(&self) -> Duration {
+        if self.registered && self.disconnected_at.is_none() {
             timers::GRID
         } else {
             Duration::from_millis(ROUND_INTERVAL_MS)
-        };
-        ctx.run_later(timers::delay(period), Self::repeat_rounds);
+        }
     }
 
     /// Asks all seeds for their identity, unless a round is in progress or this node is registered with a live leader.
@@ -468,7 +467,8 @@ impl Actor for Joiner {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.repeat_rounds(ctx);
+        self.start_round(ctx);
+        every_varying(self, ctx, Self::round_period, Self::start_round);
     }
 }
 

@@ -19,6 +19,7 @@ use super::formation::ask_identity;
 use super::last_contact::{LastContact, NodeContact};
 use super::leadership_transfer::{Leave, Leaving, ShutdownTransfer, successor};
 use super::workers::{check_unique_id, check_unique_key, check_worker_name, reject_member_name};
+use crate::actors::periodic::{VaryingTimer, every_varying};
 use crate::actors::protocol::client::RpcClient;
 use crate::actors::protocol::errors::{not_leader, stopping};
 use crate::actors::protocol::messages::{Applied, BecameLeader, LostLeadership, Submit};
@@ -85,7 +86,7 @@ pub struct Membership {
     /// Whether to check again as soon as the current check or change ends.
     should_recheck: bool,
     /// Fires at the next periodic check.
-    timer: Option<SpawnHandle>,
+    timer: Option<VaryingTimer>,
     /// Until this time, checks are [`CHECK_INTERVAL_MS`] apart.
     fast_checks_until: Instant,
     /// Tracks a shutdown that this process announced itself. A shutdown that another program announced is stored in
@@ -227,20 +228,20 @@ impl Membership {
         }
     }
 
-    /// Sets the timer for the next periodic check.
-    fn set_timer(&mut self, ctx: &mut Context<Self>) {
-        let period = if Instant::now() < self.fast_checks_until {
+    /// The time until the next periodic check.
+    fn check_period(&self) -> Duration {
+        if Instant::now() < self.fast_checks_until {
             Duration::from_millis(CHECK_INTERVAL_MS)
         } else {
             timers::GRID
-        };
-        let timer = ctx.run_later(timers::delay(period), |membership, ctx| {
-            membership.timer = None;
-            membership.start_check(ctx);
-            membership.set_timer(ctx);
-        });
+        }
+    }
+
+    /// Starts the periodic checks. Replaces the earlier timer, so that a shorter period applies at once.
+    fn set_timer(&mut self, ctx: &mut Context<Self>) {
+        let timer = every_varying(self, ctx, Self::check_period, Self::start_check);
         if let Some(earlier) = self.timer.replace(timer) {
-            ctx.cancel_future(earlier);
+            earlier.cancel(ctx);
         }
     }
 
