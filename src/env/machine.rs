@@ -1,10 +1,10 @@
 //! Exports metrics of the machine and of this process, read from /proc. The simulator exports none.
 //!
-//! Nothing is sampled or cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
+//! No metric is sampled or cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
 //! here.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
+use std::sync::{LazyLock, Once};
 
 use procfs::process::Process;
 use procfs::{
@@ -333,13 +333,16 @@ impl Collector for SourceCollector {
     }
 }
 
-/// `PRETTY_NAME` of os-release(5).
-pub(super) fn os_image() -> String {
-    let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = text
-        .lines()
-        .find_map(|line| line.strip_prefix("PRETTY_NAME="));
-    name.unwrap_or("Linux").trim_matches('"').to_owned()
+/// `PRETTY_NAME` of os-release(5). The file is read only once, because each poll of the leader asks for this name.
+pub(super) fn os_image() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+        let name = text
+            .lines()
+            .find_map(|line| line.strip_prefix("PRETTY_NAME="));
+        name.unwrap_or("Linux").trim_matches('"').to_owned()
+    });
+    NAME.as_str()
 }
 
 #[cfg(test)]
@@ -422,6 +425,11 @@ mod tests {
         for name in ["pid_max", "threads-max"] {
             assert!(capacity <= kernel_setting(name).unwrap(), "{name}");
         }
+    }
+
+    #[test]
+    fn the_name_of_the_operating_system_is_read_once() {
+        assert!(std::ptr::eq(os_image(), os_image()));
     }
 
     #[test]

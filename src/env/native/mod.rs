@@ -423,7 +423,7 @@ impl ContainerRuntime for NativeRuntime {
         Ok(RuntimeVersion {
             runtime: format!("kagero://{}", env!("CARGO_PKG_VERSION")),
             kernel: system.release().to_string_lossy().into_owned(),
-            os_image: os_image(),
+            os_image: os_image().to_owned(),
         })
     }
 

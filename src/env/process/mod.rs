@@ -217,7 +217,7 @@ impl ContainerRuntime for ProcessRuntime {
         Ok(RuntimeVersion {
             runtime: format!("process://{}", env!("CARGO_PKG_VERSION")),
             kernel: system.release().to_string_lossy().into_owned(),
-            os_image: os_image(),
+            os_image: os_image().to_owned(),
         })
     }
 

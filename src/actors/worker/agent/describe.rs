@@ -51,6 +51,7 @@ impl Handler<DescribeNode> for NodeAgent {
                 // Listing containers fails for the same reason, but this error message is more precise.
                 description.problem = Some(error.to_string());
             }
+            // The version is asked for at each poll, because the answer also shows that the engine works.
             let version = tokio::time::timeout(VERSION_TIMEOUT, runtime.version());
             let usage =
                 should_measure.then(|| tokio::time::timeout(USAGE_TIMEOUT, runtime.usage()));
