@@ -19,6 +19,9 @@ use super::types::{Input, PeerId};
 impl Raft {
     /// Sets whether this peer may become idle as a leader (default: yes). The caller forbids it while a member runs a
     /// version that cannot decode [`Message::Idle`].
+    ///
+    /// `Config::idle_heartbeat` cannot express this. That value must be the same on all peers and must not change,
+    /// because followers also compute the length of their leader's pause from it.
     pub fn allow_idle(&mut self, is_allowed: bool) {
         self.may_idle = is_allowed;
     }

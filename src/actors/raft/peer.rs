@@ -42,6 +42,8 @@ mod propose;
 pub mod recovery;
 pub mod removed;
 pub mod snapshot;
+#[cfg(test)]
+mod tests;
 pub mod transfer;
 
 /// The timer's interval while the Raft core does not tick, for example because this node is in no cluster.

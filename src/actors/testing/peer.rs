@@ -10,13 +10,15 @@ use crate::actors::metrics::RaftMetrics;
 use crate::actors::raft::peer::{ProgressListeners, Published, RaftPeer, SendEnvelopes};
 use crate::env::clock::SystemClock;
 use crate::env::entropy::Entropy;
-use crate::raft::{ClusterId, Config, PeerId};
+use crate::raft::{ClusterId, Config, Message, PeerId};
 
 /// What a peer has sent.
 #[derive(Debug, Default)]
 pub(crate) struct Sent {
     /// Number of envelopes sent.
     pub(crate) envelopes: Cell<usize>,
+    /// Whether the peer has sent [`Message::Idle`].
+    pub(crate) has_idled: Cell<bool>,
     /// The other peers whose addresses the peer knew when it last sent envelopes.
     pub(crate) reachable: RefCell<Vec<PeerId>>,
     /// The cluster and epoch that the peer last published to its store service.
@@ -40,6 +42,10 @@ impl Handler<SendEnvelopes> for Sink {
             ..
         } = &*self.0;
         envelopes.set(envelopes.get() + sent.envelopes.len());
+        let mut messages = sent.envelopes.iter().map(|envelope| &envelope.message);
+        if messages.any(|message| matches!(message, Message::Idle)) {
+            self.0.has_idled.set(true);
+        }
         reachable.replace(sent.contacts.keys().copied().collect());
     }
 }
