@@ -72,7 +72,7 @@ mod tests {
         assert_eq!(
             delay(millis(400)),
             millis(400),
-            "the grid has no point in time"
+            "a delay should be exact if it ends before the next multiple of `GRID`"
         );
     }
 }

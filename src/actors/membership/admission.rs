@@ -341,7 +341,7 @@ mod tests {
                 (410, true),
             ),
             (
-                "nobody answers at the shared address",
+                "no process responds at the shared address",
                 RETURNING,
                 (503, true),
             ),
