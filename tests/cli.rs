@@ -216,6 +216,21 @@ fn a_flag_that_names_the_cluster_overrides_the_environment() {
     }
 }
 
+#[test]
+fn revoke_uses_the_address_in_the_kubeconfig_unless_a_flag_names_another() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("config");
+    let config = "clusters: [{name: c, cluster: {server: 'http://127.0.0.1:2'}}]\n\
+        contexts: [{name: c, context: {cluster: c}}]\ncurrent-context: c\n";
+    std::fs::write(&file, config).unwrap();
+    let environment = [("KUBECONFIG", file.to_str().unwrap())];
+    let (_, _, err) = result_of(kagero(&["revoke", "user/alice"], &environment));
+    assert!(err.contains("asking 127.0.0.1:2:"), "{err}");
+    let flags = ["revoke", "user/alice", "--api", "127.0.0.1:1"];
+    let (_, _, err) = result_of(kagero(&flags, &environment));
+    assert!(err.contains("asking 127.0.0.1:1:"), "{err}");
+}
+
 /// A log collector may end before the node does, as in `kagero run 2>&1 | head -1`.
 #[test]
 fn a_node_survives_a_closed_standard_error() {

@@ -56,6 +56,12 @@ fn cluster_with_web(nodes: usize) -> Dev {
 }
 
 #[test]
+fn dev_prints_where_its_secret_is() {
+    let dev = Dev::start(1, "process");
+    assert!(dev.secret().is_file());
+}
+
+#[test]
 fn kubectl_manages_a_deployment() {
     let dev = cluster_with_web(3);
     dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=30s"]);

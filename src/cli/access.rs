@@ -17,6 +17,8 @@ use super::{edges, kubeconfig};
 /// The advice for a user without credentials.
 pub(super) const CREDENTIALS_HINT: &str =
     "use --secret FILE, or a kubeconfig that `kagero kubeconfig` made";
+/// The API's address if none is configured: the default of `kagero run`.
+const SERVER_DEFAULT: &str = "127.0.0.1:6443";
 
 /// An API, and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +56,15 @@ impl Access {
                 address,
                 credentials: None,
             }),
+        }
+    }
+
+    /// The API to use if the user names none: the current context of kubectl's kubeconfig. With a secret, or without a
+    /// kubeconfig, it is the node on this machine.
+    pub async fn without_address(secret: Option<&SecretSource>) -> anyhow::Result<Self> {
+        match kubeconfig::default_path().filter(|path| path.exists()) {
+            Some(path) if secret.is_none() => Self::of_kubeconfig(&path),
+            _ => Self::to(SERVER_DEFAULT, secret).await,
         }
     }
 

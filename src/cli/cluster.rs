@@ -260,14 +260,7 @@ impl Cluster {
         let machine_id = format!("{}-{}", self.directory.id(), node.name);
         let options = [
             ("name", node.name.clone()),
-            (
-                "secret",
-                self.directory
-                    .path()
-                    .join(SECRET_FILE)
-                    .display()
-                    .to_string(),
-            ),
+            ("secret", self.secret_path().display().to_string()),
             ("listen", node.listen.clone()),
             ("api", node.api.clone()),
             ("seeds", seeds.join(",")),
@@ -393,6 +386,11 @@ impl Cluster {
     /// The directory with all files of the cluster.
     pub fn directory(&self) -> &Path {
         self.directory.path()
+    }
+
+    /// The file with the cluster's secret.
+    pub fn secret_path(&self) -> PathBuf {
+        self.directory.path().join(SECRET_FILE)
     }
 
     fn log_path(&self, name: &str) -> PathBuf {

@@ -161,6 +161,10 @@ fn print_usage(cluster: &Cluster, kubeconfig: &Path) {
         print_node(cluster, index);
     }
     print(format_args!("export KUBECONFIG={}\n", kubeconfig.display()));
+    print_stderr(format_args!(
+        "The cluster's secret is in {}",
+        cluster.secret_path().display()
+    ));
     let directory = cluster.directory().display();
     print_stderr(format_args!(
         "Ingresses are served at {}; logs are in {directory}; Ctrl-C ends the cluster",

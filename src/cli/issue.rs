@@ -35,8 +35,11 @@ pub(super) const TOKEN_EXAMPLES: &str = "Example:
   (umask 077; kagero token spot --nodes 'spot-*' --labels pool=spot --secret secret > token)
   kagero run --token /etc/kagero/token --name spot-1 --listen … --api … --seeds …          on each of these machines
 
-Such nodes run pods without the secret: a compromised node exposes only its own pods, not the rest of the cluster. The
-token is not stored anywhere, so it works as long as the cluster's secret is the same, or until you revoke it:
+Such nodes run pods without the secret. A compromised node exposes its token, its own pods, and the Secrets and ConfigMaps
+that these pods read. It can also read what its network needs: all Nodes, Services and EndpointSlices, and, while any
+NetworkPolicy exists, the policies, the namespaces and parts of all pods.
+
+The cluster does not store the token, so it works as long as the cluster's secret is the same, or until you revoke it:
   kagero revoke token/spot";
 
 /// Arguments of `kagero token`.

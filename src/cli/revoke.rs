@@ -68,9 +68,9 @@ pub struct RevokeArgs {
     /// Subject to revoke: user/NAME, token/NAME or node/NAME
     #[arg(value_name = "SUBJECT")]
     pub whose: Subject,
-    /// API of any node, HOST:PORT
-    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", default_value = "127.0.0.1:6443", value_parser = super::address)]
-    pub api: String,
+    /// API of any node, HOST:PORT [default: the kubeconfig's; with --secret or without a kubeconfig, this machine's]
+    #[arg(long, env = "KAGERO_API", value_name = "HOST:PORT", value_parser = super::address)]
+    pub api: Option<String>,
     /// File or vault with the cluster's secret, to authenticate as an administrator without a kubeconfig
     #[arg(long, env = "KAGERO_SECRET", value_name = "FILE")]
     pub secret: Option<SecretSource>,
@@ -79,12 +79,15 @@ pub struct RevokeArgs {
 impl RevokeArgs {
     /// Writes the name into the ConfigMap, and prints the consequences.
     pub(super) async fn execute(self) -> anyhow::Result<()> {
-        let client = Access::to(&self.api, self.secret.as_ref())
-            .await?
-            .client()?;
+        let secret = self.secret.as_ref();
+        let access = match &self.api {
+            Some(address) => Access::to(address, secret).await?,
+            None => Access::without_address(secret).await?,
+        };
+        let client = access.client()?;
         let Subject { entry, name } = &self.whose;
         let nodes = client.get("/api/v1/nodes").await;
-        let nodes = nodes.with_context(|| format!("asking {}", self.api))?;
+        let nodes = nodes.with_context(|| format!("asking {}", access.address))?;
         let affected_nodes = affected_nodes(items(&nodes), &self.whose)?;
         let mut secrets = BTreeSet::new();
         for (node, _) in &affected_nodes {

@@ -35,8 +35,6 @@ pub(super) const EXAMPLES: &str = "Examples:
 
 /// The path of the cluster's status in a node's API.
 pub const PATH: &str = "/kagero/v1/status";
-/// The API's address if none is configured: the default of `kagero run`.
-const SERVER_DEFAULT: &str = "127.0.0.1:6443";
 
 /// Arguments of `kagero status`.
 #[derive(Args, Debug)]
@@ -172,10 +170,7 @@ impl StatusArgs {
         if let Some(path) = &self.kubeconfig {
             return Access::of_kubeconfig(path).context("--kubeconfig");
         }
-        match kubeconfig::default_path().filter(|path| path.exists()) {
-            Some(path) if secret.is_none() => Access::of_kubeconfig(&path),
-            _ => Access::to(SERVER_DEFAULT, secret).await,
-        }
+        Access::without_address(secret).await
     }
 }
 

@@ -172,6 +172,17 @@ impl Dev {
         PathBuf::from(path.unwrap())
     }
 
+    /// The path of the secret's file that `kagero dev` printed.
+    pub fn secret(&self) -> PathBuf {
+        until("dev names its secret", STEP_TIMEOUT, || {
+            let printed = self.output("stderr");
+            let complete_lines = printed.rsplit_once('\n').unwrap_or_default().0;
+            let mut lines = complete_lines.lines();
+            let path = lines.find_map(|line| line.strip_prefix("The cluster's secret is in "));
+            path.map(PathBuf::from).ok_or_else(|| printed.clone())
+        })
+    }
+
     /// Runs `kubectl …` with a separate home directory, so that kubectl shares no cache with other tests.
     pub fn kubectl(&self, arguments: &[&str]) -> Output {
         self.kubectl_command(arguments).output().unwrap()
