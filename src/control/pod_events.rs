@@ -177,6 +177,11 @@ fn waiting_event(
             };
             (Level::Warning, "Failed", message)
         }
+        // A unique pod, such as a StatefulSet's, needs the leader's permission before its first start. That wait is
+        // normal. If the container has run before, the node has lost that permission, and the Event is a warning.
+        "WaitingForLease" if container.container_id.is_none() => {
+            (Level::Normal, "WaitingForLease", current.message.clone()?)
+        }
         // For any other reason, waiting is an error only if there is a message.
         _ => {
             let message = format!("Error: {}", current.message.as_deref()?);
@@ -329,6 +334,20 @@ mod tests {
             assert_eq!(events_between(Some(&creating), &current), [expected]);
             assert!(events_between(Some(&current), &current).is_empty());
         }
+    }
+
+    #[test]
+    fn waiting_for_a_lease_is_a_warning_only_after_the_container_has_run() {
+        let mut status = waiting("WaitingForLease", Some("not yet"));
+        assert_eq!(
+            events_between(None, &pod(status.clone())),
+            ["Normal WaitingForLease: not yet"]
+        );
+        status["containerID"] = json!("r://a");
+        assert_eq!(
+            events_between(Some(&pod(running("r://a"))), &pod(status)),
+            ["Warning Failed: Error: not yet"]
+        );
     }
 
     #[test]
