@@ -4,7 +4,9 @@
 //! file, prints where to copy the file, and waits until every node has loaded it. If the secret is in a vault, the
 //! command writes to the vault, and nothing has to be copied.
 //!
-//! To find out whether a node accepts a secret, the command tries a TLS handshake with that secret.
+//! To find out whether a node accepts a secret, the command tries a TLS handshake with that secret. A failed
+//! handshake proves nothing, because a machine in the network's path can break it. So the old secret counts as removed
+//! only after a successful handshake in which the node shows that it trusts only the new secret.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -70,7 +72,9 @@ pub struct RotateArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Accepts {
     Old,
+    /// The node accepts the new secret, and has not proven that it refuses the old one.
     Both,
+    /// The node has proven that it accepts only the new secret.
     New,
     /// The node accepted neither secret, or did not answer.
     Nothing,
@@ -80,6 +84,8 @@ enum Accepts {
 struct Secrets {
     old: SecretCheck,
     new: SecretCheck,
+    /// Succeeds only with nodes that trust the new secret and no other.
+    only_new: SecretCheck,
 }
 
 /// Tests whether nodes accept one secret.
@@ -240,6 +246,7 @@ impl Secrets {
         Ok(Self {
             old: SecretCheck::new(old)?,
             new: SecretCheck::new(new)?,
+            only_new: SecretCheck::exclusive(new)?,
         })
     }
 
@@ -260,9 +267,9 @@ impl Secrets {
     async fn accepted_secrets(&self, node: &Contact) -> Accepts {
         let (old, new) = futures::join!(self.old.is_accepted(node), self.new.is_accepted(node));
         match (old, new) {
-            (true, true) => Accepts::Both,
+            (false, true) if self.only_new.is_accepted(node).await => Accepts::New,
+            (_, true) => Accepts::Both,
             (true, false) => Accepts::Old,
-            (false, true) => Accepts::New,
             (false, false) => Accepts::Nothing,
         }
     }
@@ -270,12 +277,17 @@ impl Secrets {
 
 impl SecretCheck {
     fn new(secret: &ClusterSecret) -> anyhow::Result<Self> {
-        let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
-        let names = ServerNames::default();
-        let network = Secured::new(edges::network(), secret, names, clock, entropy);
         Ok(Self {
             secret: secret.clone(),
-            network: Rc::new(network.context("making certificates")?),
+            network: Rc::new(secured_network(secret)?),
+        })
+    }
+
+    /// A check that fails if the node also trusts a second secret.
+    fn exclusive(secret: &ClusterSecret) -> anyhow::Result<Self> {
+        Ok(Self {
+            secret: secret.clone(),
+            network: Rc::new(secured_network(secret)?.refusing_two_secrets()),
         })
     }
 
@@ -296,6 +308,13 @@ impl SecretCheck {
         let answer = timeout(ANSWER_TIMEOUT, handshake).await;
         matches!(answer, Ok(Some(Answer::Who(who))) if who.contact.name == node.name)
     }
+}
+
+/// This machine's network, with the certificates of a member that has this secret.
+fn secured_network(secret: &ClusterSecret) -> anyhow::Result<Secured> {
+    let (clock, entropy) = (Rc::new(SystemClock::new()), Entropy::from_system());
+    let names = ServerNames::default();
+    Secured::new(edges::network(), secret, names, clock, entropy).context("making certificates")
 }
 
 /// Prints how the changed secret gets to the nodes.
@@ -405,6 +424,22 @@ mod tests {
             }
             server.abort();
         }
+    }
+
+    #[actix::test]
+    async fn a_failed_handshake_does_not_prove_that_the_old_secret_is_refused() {
+        let [old, new, unknown] =
+            ["0123456789abcdef", "fedcba9876543210", "02468ace13579bdf"].map(|half| half.repeat(2));
+        let parse = |text: &str| ClusterSecret::parse(text).unwrap();
+        // Each handshake for the old secret fails, as if a machine in the network's path broke it.
+        let secrets = Secrets::new(&parse(&unknown), &parse(&new)).unwrap();
+        let (address, server) = node(&parse(&format!("{new}\n{old}"))).await;
+        let dialled_node = Contact {
+            address,
+            ..contact(1)
+        };
+        assert_eq!(secrets.accepted_secrets(&dialled_node).await, Accepts::Both);
+        server.abort();
     }
 
     #[test]

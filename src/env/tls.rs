@@ -76,6 +76,8 @@ pub struct Secured {
     issued_at: Cell<SystemTime>,
     /// Addresses of nodes with another secret, for which a warning was already logged.
     warned: RefCell<BTreeSet<String>>,
+    /// See [`Secured::refusing_two_secrets`].
+    refuses_two_secrets: bool,
 }
 
 impl Secured {
@@ -121,6 +123,18 @@ impl Secured {
             names,
             keys: Rc::new(RefCell::new(keys)),
             warned: RefCell::default(),
+            refuses_two_secrets: false,
+        }
+    }
+
+    /// Connects only to nodes that trust a single secret. A node that trusts two secrets presents a second certificate,
+    /// which links the two authorities. The node signs its handshake, so a machine in the network's path cannot remove
+    /// that certificate.
+    #[must_use]
+    pub fn refusing_two_secrets(self) -> Self {
+        Self {
+            refuses_two_secrets: true,
+            ..self
         }
     }
 
@@ -201,7 +215,11 @@ impl Network for Secured {
             Ok(stream) => {
                 self.warned.borrow_mut().remove(address);
                 let now = SystemTime::from(self.clock.wall());
-                let speaker = speaker(stream.get_ref().1.peer_certificates(), now);
+                let chain = stream.get_ref().1.peer_certificates();
+                if self.refuses_two_secrets && !matches!(chain, Some([_])) {
+                    return Err(io::Error::other("the node there still trusts two secrets"));
+                }
+                let speaker = speaker(chain, now);
                 Ok((recheck.guard(TlsStream::Client(stream)), speaker))
             }
             Err(error) => Err(self.explain_error(address, error)),
