@@ -159,22 +159,28 @@ fn imports_follow_the_rooms(source: &Source) -> Violations {
 }
 
 fn actors_import_in_order(source: &Source) -> Violations {
-    const ACTORS_PATH: &str = "crate::actors::";
-    let own_rank = source.path.strip_prefix("src/actors/").and_then(|inside| {
-        let folder = inside.split('/').next()?;
-        let folder = folder.strip_suffix(".rs").unwrap_or(folder);
-        ACTORS.iter().position(|name| *name == folder)
-    });
-    let Some(own_rank) = own_rank else {
+    let Some(inside) = source.path.strip_prefix("src/actors/") else {
         return Violations::new();
     };
-    let imports = source.words(ACTORS_PATH).filter(|at| !source.in_test(*at));
-    let names = imports.flat_map(|offset| {
-        let names = imported_names(&source.code, offset + ACTORS_PATH.len());
-        names.into_iter().map(move |name| (offset, name))
-    });
-    let later =
-        names.filter(|(_, name)| ACTORS.iter().skip(own_rank + 1).any(|other| other == name));
+    let module = inside.trim_end_matches(".rs").trim_end_matches("/mod");
+    let folder = module.split('/').next();
+    let Some(own_rank) = ACTORS.iter().position(|name| Some(*name) == folder) else {
+        return Violations::new();
+    };
+    // Exactly this many `super::` lead from the file to `actors`.
+    let relative_path = "super::".repeat(module.split('/').count());
+    let mut names = Vec::new();
+    for path in ["crate::actors::", relative_path.as_str()] {
+        let starts_path = |offset: &usize| !source.code[..*offset].ends_with("::");
+        let imports = source.words(path).filter(starts_path);
+        for offset in imports.filter(|offset| !source.in_test(*offset)) {
+            let imported = imported_names(&source.code, offset + path.len());
+            names.extend(imported.into_iter().map(|name| (offset, name)));
+        }
+    }
+    let later = names
+        .into_iter()
+        .filter(|(_, name)| ACTORS.iter().skip(own_rank + 1).any(|other| other == name));
     let rule = |name| {
         format!(
             "`{}` may not import `{name}`: see ACTORS in tests/tidy.rs",
@@ -470,6 +476,16 @@ fn an_import_cycle_in_actors_is_found() {
         "src/actors/metrics.rs",
         "use crate::actors::{protocol::wire, api::proxy};",
         "use crate::actors::{protocol::wire, epoch};",
+    );
+    check(
+        "src/actors/epoch/mod.rs",
+        "use super::raft::peer;",
+        "use super::protocol::wire; use super::super::raft::Term;",
+    );
+    check(
+        "src/actors/raft/peer.rs",
+        "use super::super::{epoch, leader};",
+        "use super::recovery::Promise;",
     );
 }
 
