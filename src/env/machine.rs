@@ -1,10 +1,10 @@
 //! Exports metrics of the machine and of this process, read from /proc. The simulator exports none.
 //!
-//! Nothing is sampled or cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
+//! No metric is sampled or cached: /proc is read at each scrape. The usage of pods comes from their runtime, not from
 //! here.
 
 use std::collections::BTreeMap;
-use std::sync::Once;
+use std::sync::{LazyLock, Once};
 
 use procfs::process::Process;
 use procfs::{
@@ -91,8 +91,7 @@ impl Machine for ThisMachine {
             })
         });
         let pids = || {
-            let capacity = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok()?;
-            let capacity = capacity.trim().parse().ok()?;
+            let capacity = pids_max()?;
             let used = u64::from(LoadAverage::current().ok()?.max);
             let available = u64::saturating_sub(capacity, used);
             Some(Supply {
@@ -145,6 +144,19 @@ pub fn disk_written_bytes(process: &Process) -> ProcResult<u64> {
 /// The machine's memory in bytes.
 pub fn memory_total_bytes() -> ProcResult<u64> {
     Ok(Meminfo::current()?.mem_total)
+}
+
+/// The most processes and threads that this machine can have: the lower of the kernel's two limits.
+pub(super) fn pids_max() -> Option<u64> {
+    ["pid_max", "threads-max"]
+        .into_iter()
+        .filter_map(kernel_setting)
+        .min()
+}
+
+fn kernel_setting(name: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok()?;
+    text.trim().parse().ok()
 }
 
 /// A metric family, and the function that reads it.
@@ -321,13 +333,16 @@ impl Collector for SourceCollector {
     }
 }
 
-/// `PRETTY_NAME` of os-release(5).
-pub(super) fn os_image() -> String {
-    let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = text
-        .lines()
-        .find_map(|line| line.strip_prefix("PRETTY_NAME="));
-    name.unwrap_or("Linux").trim_matches('"').to_owned()
+/// `PRETTY_NAME` of os-release(5). The file is read only once, because each poll of the leader asks for this name.
+pub(super) fn os_image() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+        let name = text
+            .lines()
+            .find_map(|line| line.strip_prefix("PRETTY_NAME="));
+        name.unwrap_or("Linux").trim_matches('"').to_owned()
+    });
+    NAME.as_str()
 }
 
 #[cfg(test)]
@@ -402,6 +417,19 @@ mod tests {
         drop(files);
         // Tests that run in parallel also open and close some files.
         assert!(after >= before + 30.0, "{before} → {after}");
+    }
+
+    #[test]
+    fn the_supply_of_process_ids_is_within_both_limits_of_the_kernel() {
+        let capacity = ThisMachine.supplies()[&NodeResource::Pids].capacity;
+        for name in ["pid_max", "threads-max"] {
+            assert!(capacity <= kernel_setting(name).unwrap(), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_name_of_the_operating_system_is_read_once() {
+        assert!(std::ptr::eq(os_image(), os_image()));
     }
 
     #[test]
