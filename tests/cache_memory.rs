@@ -17,21 +17,21 @@ fn resident_bytes() -> u64 {
     Process::myself().unwrap().stat().unwrap().rss_bytes().get()
 }
 
-/// A pod as a Deployment creates it, once it runs.
-fn pod(at: u64) -> Operation {
+/// The write of a running pod, as a Deployment creates it.
+fn pod(index: u64) -> Operation {
     let (name, owner, node) = (
-        format!("web-{:05}-{at:05}", at / 100),
-        format!("web-{:05}", at / 100),
-        at % 100,
+        format!("web-{:05}-{index:05}", index / 100),
+        format!("web-{:05}", index / 100),
+        index % 100,
     );
     let object = json!({
         "metadata": {
-            "name": name, "namespace": "default", "uid": format!("00000000-0000-4000-8000-{at:012}"),
+            "name": name, "namespace": "default", "uid": format!("00000000-0000-4000-8000-{index:012}"),
             "creationTimestamp": "2026-01-01T00:00:00Z", "generateName": format!("{owner}-"),
             "labels": { "app": "web", "pod-template-hash": "6d4cf56db6", "tier": "front" },
             "annotations": { "example.com/checked-by": "nobody in particular" },
             "ownerReferences": [{ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": owner, "controller": true,
-                "uid": format!("00000000-0000-4000-9000-{:012}", at / 100), "blockOwnerDeletion": true }],
+                "uid": format!("00000000-0000-4000-9000-{:012}", index / 100), "blockOwnerDeletion": true }],
         },
         "apiVersion": "v1", "kind": "Pod",
         "spec": {
@@ -64,7 +64,7 @@ fn pod(at: u64) -> Operation {
             "containerStatuses": [{
                 "name": "web", "image": "registry.example.com/team/web:1.2.3", "ready": true, "started": true, "restartCount": 0,
                 "imageID": "sha256:0000000000000000000000000000000000000000000000000000000000000000",
-                "containerID": format!("docker://{at:064x}"), "state": { "running": { "startedAt": "2026-01-01T00:00:02Z" } },
+                "containerID": format!("docker://{index:064x}"), "state": { "running": { "startedAt": "2026-01-01T00:00:02Z" } },
             }],
         },
     });
@@ -94,9 +94,9 @@ fn mib(bytes: u64) -> String {
 }
 
 /// Writes every pod once more; returns the events.
-fn put_all(store: &mut Store) -> Vec<Event> {
-    let from = store.revision() + 1;
-    let commands = (0..PODS).map(|at| command(from + at, pod(at)));
+fn put_all_pods(store: &mut Store) -> Vec<Event> {
+    let first_sequence = store.revision() + 1;
+    let commands = (0..PODS).map(|index| command(first_sequence + index, pod(index)));
     let events = commands.flat_map(|command| store.apply(&command).events);
     events.collect()
 }
@@ -107,69 +107,69 @@ const BATCH_SIZE: usize = 100;
 #[test]
 fn readers_share_one_copy_while_every_object_changes() {
     let mut store = Store::new();
-    put_all(&mut store);
+    put_all_pods(&mut store);
     let view = store.view();
-    // Created beforehand, so that only the cache grows between the measurements.
-    let changes = put_all(&mut store);
+    // Create the changes beforehand, so that only the cache grows between the measurements.
+    let changes = put_all_pods(&mut store);
 
-    let before = resident_bytes();
+    let bytes_before = resident_bytes();
     let mut cache = Cache::fill(&view).0;
-    let filled = resident_bytes() - before;
+    let filled_bytes = resident_bytes() - bytes_before;
     let mut readers = [cache.clone(), cache.clone(), cache.clone()];
     for batch in changes.chunks(BATCH_SIZE) {
         cache.apply(batch);
         readers.fill(cache.clone());
     }
-    let shared = resident_bytes() - before;
+    let bytes_with_readers = resident_bytes() - bytes_before;
     println!(
         "{PODS} pods, {} of JSON: {} decoded; after {} changes, with {} readers: {}",
         mib(view.value_bytes()),
-        mib(filled),
+        mib(filled_bytes),
         changes.len(),
         readers.len(),
-        mib(shared),
+        mib(bytes_with_readers),
     );
-    assert!(shared < filled + filled / 4, "{filled} → {shared} bytes");
+    assert!(bytes_with_readers < filled_bytes + filled_bytes / 4, "{filled_bytes} → {bytes_with_readers} bytes");
 }
 
 /// A ConfigMap with nothing but the fields that every object has.
-fn smallest_config_map(at: u64) -> Operation {
+fn smallest_config_map(index: u64) -> Operation {
     let object = json!({
         "metadata": {
-            "name": format!("c-{at}"), "namespace": "default", "uid": format!("00000000-0000-4000-8000-{at:012}"),
+            "name": format!("c-{index}"), "namespace": "default", "uid": format!("00000000-0000-4000-8000-{index:012}"),
             "creationTimestamp": "2026-01-01T00:00:00Z",
         },
         "apiVersion": "v1", "kind": "ConfigMap",
     });
     Operation::Put {
-        key: format!("configmaps/default/c-{at}"),
+        key: format!("configmaps/default/c-{index}"),
         value: Bytes::from(object.to_string()),
     }
 }
 
 /// A ConfigMap of 1 MB.
-fn largest_config_map(at: u64) -> Operation {
+fn largest_config_map(index: u64) -> Operation {
     let object = json!({
-        "metadata": { "name": format!("l-{at}"), "namespace": "default" },
+        "metadata": { "name": format!("l-{index}"), "namespace": "default" },
         "apiVersion": "v1", "kind": "ConfigMap", "data": { "a": "x".repeat(1_000_000) },
     });
     Operation::Put {
-        key: format!("configmaps/default/l-{at}"),
+        key: format!("configmaps/default/l-{index}"),
         value: Bytes::from(object.to_string()),
     }
 }
 
-/// A pod with as many volumes as fit into 1.4 MB: little JSON, but large when decoded.
-fn pod_with_volumes(at: u64) -> Operation {
+/// A pod with as many volumes as fit into 1.4 MB. Each volume is small in JSON, but large when it is decoded.
+fn pod_with_volumes(index: u64) -> Operation {
     let volumes: Vec<_> = (0..50_000)
         .map(|volume| json!({ "name": format!("v{volume}"), "emptyDir": {} }))
         .collect();
     let object = json!({
-        "metadata": { "name": format!("v-{at}"), "namespace": "default" },
+        "metadata": { "name": format!("v-{index}"), "namespace": "default" },
         "apiVersion": "v1", "kind": "Pod", "spec": { "containers": [], "volumes": volumes },
     });
     Operation::Put {
-        key: format!("pods/default/v-{at}"),
+        key: format!("pods/default/v-{index}"),
         value: Bytes::from(object.to_string()),
     }
 }
@@ -179,9 +179,9 @@ fn pod_with_volumes(at: u64) -> Operation {
 fn some_objects_need_much_more_memory_when_decoded() {
     let mut store = Store::new();
     store.apply(&command(1, pod_with_volumes(1)));
-    let (view, before) = (store.view(), resident_bytes());
+    let (view, bytes_before) = (store.view(), resident_bytes());
     let cache = Cache::fill(&view).0;
-    let decoded = resident_bytes() - before;
+    let decoded = resident_bytes() - bytes_before;
     let stored = view.value_bytes();
     println!(
         "a pod of 50,000 volumes: {} of JSON, {} decoded",
@@ -199,20 +199,21 @@ fn some_objects_need_much_more_memory_when_decoded() {
 fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
     let mut store = Store::new();
     store.apply(&command(1, object(u64::from(u32::MAX))));
-    let before = resident_bytes();
-    for at in 0..count {
-        let Operation::Put { key, value } = object(at) else {
+    let bytes_before = resident_bytes();
+    for index in 0..count {
+        let Operation::Put { key, value } = object(index) else {
             unreachable!("objects are put");
         };
         // Copy the value, because each value from the Raft log is also a separate allocation of its exact size.
         let value = Bytes::copy_from_slice(&value);
-        store.apply(&command(at + 2, Operation::Put { key, value }));
+        store.apply(&command(index + 2, Operation::Put { key, value }));
     }
-    let (counted, stored) = (store.view().memory_bytes(), resident_bytes() - before);
+    // `counted` is the store's own estimate of its size. `stored` is the measured size.
+    let (counted, stored) = (store.view().memory_bytes(), resident_bytes() - bytes_before);
     let cache = Cache::fill(&store.view()).0;
-    let decoded = resident_bytes() - before - stored;
+    let decoded = resident_bytes() - bytes_before - stored;
     let snapshot = store.snapshot().encode();
-    let total = resident_bytes() - before;
+    let total = resident_bytes() - bytes_before;
     println!(
         "{count} {label}: {} counted; {} stored, {} decoded, {} as a snapshot; {:.1} times in all",
         mib(counted),
@@ -232,7 +233,7 @@ fn check_leader_memory(label: &str, count: u64, object: fn(u64) -> Operation) {
     drop((cache, snapshot));
 }
 
-// One measurement per test: a process reuses freed memory, so a second one would see no growth.
+// Each test makes only one measurement. A process reuses freed memory, so a second measurement would see no growth.
 
 #[test]
 fn a_leader_with_pods_needs_less_than_eight_times_its_state() {

@@ -16,7 +16,7 @@ fn kagero(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     command.envs(environment.iter().copied()).output().unwrap()
 }
 
-/// Exit code, standard output, standard error.
+/// Returns the exit code, the standard output and the standard error.
 fn result_of(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (
@@ -91,46 +91,47 @@ fn bad_usage_exits_with_2_and_names_flag_and_value() {
             &["--node-labels", "a=b=c"],
         ),
     ];
-    for (arguments, parts) in table {
+    for (arguments, expected_texts) in table {
         let (code, out, err) = result_of(kagero(arguments, &[]));
         assert_eq!((code, out.as_str()), (2, ""), "{arguments:?}: {err}");
-        for part in parts {
-            assert!(err.contains(part), "{part} is missing in: {err}");
+        for expected_text in expected_texts {
+            assert!(err.contains(expected_text), "{expected_text} is missing in: {err}");
         }
     }
 }
 
 #[expect(
     clippy::disallowed_types,
-    reason = "it is another program that has the port"
+    reason = "the listener stands for another program that has the port"
 )]
 #[test]
 fn a_node_whose_port_is_taken_leaves_nothing_behind() {
-    let taken_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let taken_address = taken_address.local_addr().unwrap().to_string();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken_address = listener.local_addr().unwrap().to_string();
     let folder = tempfile::tempdir().unwrap();
     let path_of = |name: &str| folder.path().join(name).display().to_string();
     let (run, data) = (path_of("run"), path_of("data"));
     let free_address = "127.0.0.1:0";
-    for (flag, other) in [("--api", "--listen"), ("--listen", "--api")] {
-        let node = [
+    for (flag, other_flag) in [("--api", "--listen"), ("--listen", "--api")] {
+        let arguments = [
             "run",
             "--init",
             "--runtime",
             "process",
             flag,
             &taken_address,
-            other,
+            other_flag,
             free_address,
         ];
         let folders = ["--run-dir", &run, "--data-dir", &data];
-        let (code, _, err) = result_of(kagero(&[&node[..], &folders].concat(), &[]));
+        let (code, _, err) = result_of(kagero(&[&arguments[..], &folders].concat(), &[]));
         assert_eq!(code, 1, "{err}");
         assert!(err.contains(flag) && err.contains(&taken_address), "{err}");
         assert_eq!(folder.path().read_dir().unwrap().count(), 0, "after {flag}");
     }
 }
 
+/// Without a secret, `run` refuses an API address other than loopback. The error shows which address was chosen.
 #[test]
 fn a_flag_overrides_the_environment() {
     let environment = [("KAGERO_API", "192.0.2.1:1")];
@@ -288,9 +289,9 @@ fn completions_and_version_go_to_standard_output() {
     );
 }
 
-/// An archive like that of `docker save`, with one image of one layer. Returns the image's id too.
+/// Builds an archive like that of `docker save`, with one image of one layer. Returns the archive and the image's id.
 fn saved_image(name: &str) -> (Vec<u8>, Digest) {
-    let archive = |files: &[(&str, &[u8])]| {
+    let tar_of = |files: &[(&str, &[u8])]| {
         let mut tar = tar::Builder::new(Vec::new());
         for (path, content) in files {
             let mut header = tar::Header::new_gnu();
@@ -303,13 +304,13 @@ fn saved_image(name: &str) -> (Vec<u8>, Digest) {
         }
         tar.into_inner().unwrap()
     };
-    let layer = archive(&[("hello", b"world")]);
+    let layer = tar_of(&[("hello", b"world")]);
     let platform = std::env::consts::ARCH.replace("x86_64", "amd64");
     let config = json!({"os": "linux", "architecture": platform.replace("aarch64", "arm64"),
         "rootfs": {"type": "layers", "diff_ids": [Digest::of(&layer)]}});
     let config = config.to_string().into_bytes();
     let manifest = json!([{"Config": "c.json", "RepoTags": [name], "Layers": ["1/layer.tar"]}]);
-    let saved = archive(&[
+    let saved = tar_of(&[
         ("1/layer.tar", &layer),
         ("c.json", &config),
         ("manifest.json", manifest.to_string().as_bytes()),
@@ -324,13 +325,14 @@ fn images_are_imported_listed_and_removed() {
     let (images, file) = (folder.path().join("images"), folder.path().join("app.tar"));
     let (saved, id) = saved_image("app:1");
     std::fs::write(&file, saved).unwrap();
+    // Runs `kagero image …`, with the archive as standard input.
     let image = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_kagero"));
         command.args(["image", "--image-dir"]).arg(&images);
         let input = std::fs::File::open(&file).unwrap();
         result_of(command.args(arguments).stdin(input).output().unwrap())
     };
-    let listed = || serde_json::from_str::<Value>(&image(&["ls", "-o", "json"]).1).unwrap();
+    let list_as_json = || serde_json::from_str::<Value>(&image(&["ls", "-o", "json"]).1).unwrap();
     let success = |out: String| (0, out, String::new());
 
     assert_eq!(image(&["import", "-"]), success(format!("{}\n", NAMES[0])));
@@ -338,8 +340,8 @@ fn images_are_imported_listed_and_removed() {
     assert_eq!(reimported, success(NAMES.join("\n") + "\n"));
     let (code, _, err) = image(&["import", "/no/such.tar"]);
     assert!(code == 1 && err.contains("/no/such.tar"), "{err}");
-    assert_eq!(listed()[0]["id"], id.as_str());
-    assert_eq!(listed()[0]["names"], json!(NAMES));
+    assert_eq!(list_as_json()[0]["id"], id.as_str());
+    assert_eq!(list_as_json()[0]["names"], json!(NAMES));
     let table = image(&["ls"]).1;
     for name in NAMES {
         let row = table.lines().find(|row| row.contains(name));
@@ -350,6 +352,7 @@ fn images_are_imported_listed_and_removed() {
     assert_eq!((code, out.as_str()), (1, "removed app:2\n"));
     assert!(err.contains("no such image: other:1"), "{err}");
     let store = ImageStore::open(&images, Options::default()).unwrap();
+    // An image that a container uses cannot be removed.
     store.acquire("app:1", "web").unwrap().unwrap();
     let (code, _, err) = image(&["rm", "app:1"]);
     assert!(code == 1 && err.contains("in use by web"), "{err}");
@@ -358,6 +361,6 @@ fn images_are_imported_listed_and_removed() {
         image(&["rm", "app:1"]),
         success("removed app:1\n".to_owned())
     );
-    assert_eq!(listed(), json!([]));
+    assert_eq!(list_as_json(), json!([]));
     assert_eq!(images.join("layers").read_dir().unwrap().count(), 0);
 }

@@ -25,16 +25,16 @@ use serde_json::{Value, json};
 use support::client::{Answer, Lines, get, names, patch, post, send, start};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
 fn assert_created(answer: &Answer) {
     assert_eq!(answer.code, 201, "{}", answer.text());
 }
 
-const NAMESPACE: &str = "/api/v1/namespaces/default";
-const STORAGE: &str = "/apis/storage.k8s.io/v1";
+const DEFAULT_NAMESPACE: &str = "/api/v1/namespaces/default";
+const STORAGE_API: &str = "/apis/storage.k8s.io/v1";
 
 /// Creates two objects, and changes and deletes them in every way. A watch sees each step.
 async fn assert_lifecycle(uri: &str, object: Value) {
@@ -56,7 +56,7 @@ async fn assert_lifecycle(uri: &str, object: Value) {
     let patched = patch(
         &api,
         &object_uri,
-        MERGE,
+        MERGE_PATCH,
         &json!({"metadata": {"labels": {"patched": "yes"}}}),
     )
     .await;
@@ -73,9 +73,9 @@ async fn assert_lifecycle(uri: &str, object: Value) {
         assert_eq!(names(&get(&api, uri).await.json()), ["a", "b"]);
     }
     // Remove the finalizers by hand, because no controller runs here to remove them from claims and volumes.
-    let release = json!({"metadata": {"finalizers": null}});
+    let remove_finalizers = json!({"metadata": {"finalizers": null}});
     for name in ["a", "b"] {
-        patch(&api, &format!("{uri}/{name}"), MERGE, &release).await;
+        patch(&api, &format!("{uri}/{name}"), MERGE_PATCH, &remove_finalizers).await;
     }
     assert_eq!(
         send(&api, TestRequest::delete().uri(&object_uri))
@@ -94,27 +94,28 @@ async fn assert_lifecycle(uri: &str, object: Value) {
     while watch.event().await != ("DELETED".to_owned(), "b".to_owned()) {}
 }
 
+/// Generates one test of [`assert_lifecycle`] for each row: the test's name, the collection's URI, and the object.
 macro_rules! lifecycles {
-    ($($row:ident: $uri:expr, $object:tt;)*) => {$(
+    ($($test:ident: $uri:expr, $object:tt;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             assert_lifecycle(&$uri, json!($object)).await;
         }
     )*};
 }
 
 lifecycles! {
-    csidriver_lifecycle: format!("{STORAGE}/csidrivers"), {"spec": {"attachRequired": false}};
-    csinode_lifecycle: format!("{STORAGE}/csinodes"), {"spec": {"drivers": []}};
-    csistoragecapacity_api: format!("{STORAGE}/namespaces/default/csistoragecapacities"), {"storageClassName": "c", "capacity": "1Gi"};
-    storageclass_lifecycle: format!("{STORAGE}/storageclasses"), {"provisioner": "example.com/p"};
-    volumeattachment_lifecycle: format!("{STORAGE}/volumeattachments"), {"spec": {"attacher": "a", "nodeName": "n", "source": {"persistentVolumeName": "v"}}};
+    csidriver_lifecycle: format!("{STORAGE_API}/csidrivers"), {"spec": {"attachRequired": false}};
+    csinode_lifecycle: format!("{STORAGE_API}/csinodes"), {"spec": {"drivers": []}};
+    csistoragecapacity_api: format!("{STORAGE_API}/namespaces/default/csistoragecapacities"), {"storageClassName": "c", "capacity": "1Gi"};
+    storageclass_lifecycle: format!("{STORAGE_API}/storageclasses"), {"provisioner": "example.com/p"};
+    volumeattachment_lifecycle: format!("{STORAGE_API}/volumeattachments"), {"spec": {"attacher": "a", "nodeName": "n", "source": {"persistentVolumeName": "v"}}};
     csi_inline_pod_api: PODS, {"spec": {
         "containers": [{"name": "c", "image": "i"}], "volumes": [{"name": "v", "csi": {"driver": "example.com/d"}}],
     }};
-    configmap_lifecycle_and_configmap_update: MAPS, {"data": {"k": "v"}};
+    configmap_lifecycle_and_configmap_update: CONFIG_MAPS, {"data": {"k": "v"}};
     secret_patch: SECRETS, {"data": {"k": "dg=="}};
-    core_events_lifecycle_and_core_events_delete_many: format!("{NAMESPACE}/events"), {
+    core_events_lifecycle_and_core_events_delete_many: format!("{DEFAULT_NAMESPACE}/events"), {
         "involvedObject": {"kind": "Pod", "namespace": "default", "name": "p"}, "reason": "r", "message": "m", "type": "Normal",
     };
     lease_api: "/apis/coordination.k8s.io/v1/namespaces/default/leases", {"spec": {"holderIdentity": "h", "leaseDurationSeconds": 30}};
@@ -125,6 +126,7 @@ lifecycles! {
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
 
+/// A PersistentVolume and a PersistentVolumeClaim, each with the URI of its collection.
 fn volume_and_claim() -> [(&'static str, Value); 2] {
     let modes = json!(["ReadWriteOnce"]);
     let volume = json!({"spec": {"accessModes": modes, "capacity": {"storage": "1Gi"}, "hostPath": {"path": "/a"}}});
@@ -133,6 +135,7 @@ fn volume_and_claim() -> [(&'static str, Value); 2] {
     [(VOLUMES, volume), (CLAIMS, claim)]
 }
 
+/// PersistentVolumes and their claims can be created, listed, changed and deleted.
 #[actix::test]
 async fn pv_pvc_lifecycle() {
     for (uri, object) in volume_and_claim() {
@@ -140,20 +143,20 @@ async fn pv_pvc_lifecycle() {
     }
 }
 
-/// Patches and updates `/status`, and reads it back.
+/// Creates the object, patches its status with `first`, and then replaces the status with `second`. Reads back both.
 async fn assert_status_writes(uri: &str, mut object: Value, first: Value, second: Value) {
     let (_backend, api) = start().await;
     object["metadata"] = json!({"name": "a"});
     assert_created(&post(&api, uri, &object).await);
-    let status = format!("{uri}/a/status");
-    let patched = patch(&api, &status, MERGE, &json!({ "status": first })).await;
+    let status_uri = format!("{uri}/a/status");
+    let patched = patch(&api, &status_uri, MERGE_PATCH, &json!({ "status": first })).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &status).await.json();
+    let mut stored = get(&api, &status_uri).await.json();
     for (field, value) in first.as_object().unwrap() {
         assert_eq!(stored["status"][field], *value);
     }
     stored["status"] = second.clone();
-    let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
+    let updated = send(&api, TestRequest::put().uri(&status_uri).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     assert_eq!(
         get(&api, &format!("{uri}/a")).await.json()["status"],
@@ -161,6 +164,7 @@ async fn assert_status_writes(uri: &str, mut object: Value, first: Value, second
     );
 }
 
+/// The status of a PersistentVolume and of a claim can be patched and updated.
 #[actix::test]
 async fn pv_pvc_status() {
     let [(volumes, volume), (claims, claim)] = volume_and_claim();
@@ -177,10 +181,11 @@ async fn pv_pvc_status() {
     assert_status_writes(claims, claim, first, second).await;
 }
 
+/// The status of a VolumeAttachment can be patched and updated.
 #[actix::test]
 async fn volumeattachment_status() {
     let object = json!({"spec": {"attacher": "a", "nodeName": "n", "source": {"persistentVolumeName": "v"}}});
-    let uri = format!("{STORAGE}/volumeattachments");
+    let uri = format!("{STORAGE_API}/volumeattachments");
     assert_status_writes(
         &uri,
         object,
@@ -192,32 +197,32 @@ async fn volumeattachment_status() {
 
 /// The data of an immutable object cannot change, but its labels can, and it can be deleted.
 macro_rules! immutable {
-    ($($row:ident: $uri:ident;)*) => {$(
+    ($($test:ident: $uri:ident;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             let (_backend, api) = start().await;
             assert_created(&post(&api, $uri, &json!({"metadata": {"name": "a"}, "data": {"k": "YQ=="}, "immutable": true})).await);
             let uri = format!("{}/a", $uri);
             for change in [json!({"data": {"k": "Yg=="}}), json!({"immutable": false})] {
-                assert_eq!(patch(&api, &uri, MERGE, &change).await.code, 422);
+                assert_eq!(patch(&api, &uri, MERGE_PATCH, &change).await.code, 422);
             }
             let labels = json!({"metadata": {"labels": {"a": "b"}}});
-            assert_eq!(patch(&api, &uri, MERGE, &labels).await.code, 200);
+            assert_eq!(patch(&api, &uri, MERGE_PATCH, &labels).await.code, 200);
             assert_eq!(send(&api, TestRequest::delete().uri(&uri)).await.code, 200);
         }
     )*};
 }
 
 immutable! {
-    configmap_immutable: MAPS;
+    configmap_immutable: CONFIG_MAPS;
     secret_immutable: SECRETS;
 }
 
-/// A key must not be empty.
+/// Generates tests that a ConfigMap or a Secret with an empty key is refused.
 macro_rules! empty_keys {
-    ($($row:ident: $uri:ident;)*) => {$(
+    ($($test:ident: $uri:ident;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             let (_backend, api) = start().await;
             let object = json!({"metadata": {"name": "a"}, "data": {"": "YQ=="}});
             let refused = post(&api, $uri, &object).await.fails(422, "Invalid");
@@ -227,14 +232,15 @@ macro_rules! empty_keys {
 }
 
 empty_keys! {
-    configmap_empty_key: MAPS;
+    configmap_empty_key: CONFIG_MAPS;
     secret_empty_key: SECRETS;
 }
 
+/// A Namespace can be updated and patched, and `/finalize` adds and removes a finalizer.
 #[actix::test]
 async fn namespace_update_and_namespace_patch_and_namespace_finalizer() {
     let (_backend, api) = start().await;
-    let mut namespace = get(&api, NAMESPACE).await.json();
+    let mut namespace = get(&api, DEFAULT_NAMESPACE).await.json();
     namespace["metadata"]["labels"]["updated"] = json!("yes");
     let put = async |uri: &str, object: &Value| {
         let answer = send(&api, TestRequest::put().uri(uri).set_json(object)).await;
@@ -242,15 +248,15 @@ async fn namespace_update_and_namespace_patch_and_namespace_finalizer() {
         answer.json()
     };
     assert_eq!(
-        put(NAMESPACE, &namespace).await["metadata"]["labels"]["updated"],
+        put(DEFAULT_NAMESPACE, &namespace).await["metadata"]["labels"]["updated"],
         "yes"
     );
     let label = json!({"metadata": {"labels": {"patched": "yes"}}});
-    assert_eq!(patch(&api, NAMESPACE, MERGE, &label).await.code, 200);
-    let mut namespace = get(&api, NAMESPACE).await.json();
+    assert_eq!(patch(&api, DEFAULT_NAMESPACE, MERGE_PATCH, &label).await.code, 200);
+    let mut namespace = get(&api, DEFAULT_NAMESPACE).await.json();
     assert_eq!(namespace["metadata"]["labels"]["patched"], "yes");
 
-    let finalize = format!("{NAMESPACE}/finalize");
+    let finalize = format!("{DEFAULT_NAMESPACE}/finalize");
     for finalizers in [
         json!(["kubernetes", "example.com/f"]),
         json!(["kubernetes"]),
@@ -261,15 +267,16 @@ async fn namespace_update_and_namespace_patch_and_namespace_finalizer() {
     }
 }
 
+/// The status of a Namespace can be read, patched and updated.
 #[actix::test]
 async fn namespace_status() {
     let (_backend, api) = start().await;
-    let uri = format!("{NAMESPACE}/status");
+    let uri = format!("{DEFAULT_NAMESPACE}/status");
     assert_eq!(get(&api, &uri).await.json()["status"]["phase"], "Active");
     let condition =
         |kind: &str| json!({"type": kind, "status": "True", "reason": "r", "message": "m"});
-    let status = json!({"status": {"conditions": [condition("Patched")]}});
-    let mut namespace = patch(&api, &uri, MERGE, &status).await.json();
+    let status_patch = json!({"status": {"conditions": [condition("Patched")]}});
+    let mut namespace = patch(&api, &uri, MERGE_PATCH, &status_patch).await.json();
     assert_eq!(namespace["status"]["conditions"][0]["type"], "Patched");
     let conditions = namespace["status"]["conditions"].as_array_mut().unwrap();
     conditions.push(condition("Updated"));
@@ -282,17 +289,18 @@ async fn namespace_status() {
     );
 }
 
+/// Strict field validation refuses unknown and duplicate fields in the spec, and unknown fields in the metadata.
 #[actix::test]
 async fn strict_typed_unknown_duplicate_and_strict_typed_unknown_metadata() {
     let (_backend, api) = start().await;
-    let rejection_message = async |meta: &str, spec: &str| {
+    let rejection_message = async |extra_metadata: &str, extra_spec: &str| {
         let labels = r#"{"app": "a"}"#;
         let template = format!(
             r#"{{"metadata": {{"labels": {labels}}}, "spec": {{"containers": [{{"name": "c", "image": "i"}}]}}}}"#
         );
         let body = format!(
-            r#"{{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {{"name": "d"{meta}}},
-            "spec": {{{spec} "selector": {{"matchLabels": {labels}}}, "template": {template}}}}}"#
+            r#"{{"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {{"name": "d"{extra_metadata}}},
+            "spec": {{{extra_spec} "selector": {{"matchLabels": {labels}}}, "template": {template}}}}}"#
         );
         let uri =
             "/apis/apps/v1/namespaces/default/deployments?fieldManager=m&fieldValidation=Strict";
@@ -314,6 +322,7 @@ async fn strict_typed_unknown_duplicate_and_strict_typed_unknown_metadata() {
     assert!(message.contains(expected), "{message}");
 }
 
+/// The preferred version of each API group is one of the group's versions.
 #[actix::test]
 async fn discovery_preferred_version() {
     let (_backend, api) = start().await;
@@ -331,6 +340,7 @@ async fn discovery_preferred_version() {
     }
 }
 
+/// The server's major and minor versions consist only of digits.
 #[actix::test]
 async fn server_version() {
     let (_backend, api) = start().await;
@@ -344,6 +354,7 @@ async fn server_version() {
     }
 }
 
+/// A client that accepts only a Table gets 406 from a resource that has no table format.
 #[actix::test]
 async fn table_not_acceptable() {
     let (_backend, api) = start().await;

@@ -1,4 +1,4 @@
-//! Checks the files in `deploy/`: systemd accepts the unit, the manifests are valid, and README lists all flags.
+//! Checks the files in `deploy/`: systemd accepts the unit, the manifests are valid, and the README lists all flags.
 //!
 //! `src/cli/settings.rs` tests the sample configuration; the end-to-end suites apply the manifests.
 
@@ -63,7 +63,7 @@ fn the_settings_manifest_is_a_config_map_a_secret_and_a_pod() {
 }
 
 #[test]
-fn the_guestbook_has_known_fields_only() {
+fn the_guestbook_manifest_has_no_unknown_fields() {
     for document in documents("guestbook.yaml") {
         match document["kind"].as_str().unwrap() {
             "ConfigMap" => assert_fields_known::<ConfigMap>(&document),
@@ -92,28 +92,26 @@ fn systemd_accepts_the_units() {
     }
 }
 
-/// Uses `systemd-analyze verify`.
+/// Asserts that `systemd-analyze verify` accepts the unit file without a warning.
 fn assert_systemd_accepts(name: &str) {
     let unit = fs::read_to_string(format!("deploy/{name}")).unwrap();
-    let installed = "/usr/local/bin/kagero";
+    let installed_path = "/usr/local/bin/kagero";
     assert!(unit.contains(&format!(
-        "ExecStart={installed} run --config /etc/kagero/config.yaml"
+        "ExecStart={installed_path} run --config /etc/kagero/config.yaml"
     )));
     let directory = tempfile::tempdir().unwrap();
     let copy = directory.path().join("kagero.service");
-    fs::write(&copy, unit.replace(installed, env!("CARGO_BIN_EXE_kagero"))).unwrap();
-    let printed = Command::new("systemd-analyze")
+    fs::write(&copy, unit.replace(installed_path, env!("CARGO_BIN_EXE_kagero"))).unwrap();
+    let output = Command::new("systemd-analyze")
         .arg("verify")
         .arg(&copy)
         .output();
-    let printed = printed.expect("tests/run should have installed systemd-analyze");
-    let printed = (
-        printed.status.success(),
-        String::from_utf8_lossy(&printed.stderr).into_owned(),
-    );
-    assert_eq!(printed, (true, String::new()));
+    let output = output.expect("tests/run should have installed systemd-analyze");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && errors.is_empty(), "{output:?}");
 }
 
+/// The markers before and after the generated flag tables in `deploy/README.md`.
 const FLAGS_BEGIN: &str = "do not edit -->\n";
 const FLAGS_END: &str = "<!-- end of flags -->\n";
 
@@ -178,8 +176,8 @@ fn flag_tables(command: &clap::Command, parents: &str) -> String {
         )
         .unwrap();
     }
-    let subcommand = command.get_subcommands();
-    for subcommand in subcommand.filter(|subcommand| subcommand.get_name() != "help") {
+    let subcommands = command.get_subcommands();
+    for subcommand in subcommands.filter(|subcommand| subcommand.get_name() != "help") {
         text += &flag_tables(subcommand, &name);
     }
     text
@@ -232,10 +230,10 @@ fn the_user_data_for_new_machines_is_complete_once_its_placeholders_are_replaced
 }
 
 #[test]
-fn scripts_are_valid_for_every_shell() {
+fn the_shell_scripts_have_valid_posix_syntax() {
     for script in ["deploy/install.sh", "deploy/package.sh"] {
-        let checked = Command::new("sh").args(["-n", script]).status().unwrap();
-        assert!(checked.success(), "{script}");
+        let syntax_check = Command::new("sh").args(["-n", script]).status().unwrap();
+        assert!(syntax_check.success(), "{script}");
     }
     let help = Command::new("sh")
         .args(["deploy/install.sh", "--help"])

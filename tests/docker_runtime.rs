@@ -1,8 +1,8 @@
 //! Tests what is special to the Docker runtime, with a real engine; `tests/run` starts one. The suite `runtimes` checks
 //! what all runtimes do.
 //!
-//! The tests import Debian's busybox-static as their image. Each test has its own scope label and removes what it
-//! created.
+//! The tests import Debian's busybox-static as their image. Each test marks its containers with its own value of the
+//! label `kagero.dev/scope`, and removes them at its end.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -20,10 +20,10 @@ use pods::{
     BUSYBOX, TIMEOUT, container, docker, import_image, log, mount, pod, sandbox, wait_for_exit,
 };
 
-/// Removes a test's containers from the engine, also after a failure.
-struct CleanUp(String);
+/// Removes the containers with this scope label when it is dropped, also after a failure.
+struct CleanUpGuard(String);
 
-impl Drop for CleanUp {
+impl Drop for CleanUpGuard {
     fn drop(&mut self) {
         let filter = format!("label=kagero.dev/scope={}", self.0);
         let ids = docker(&["ps", "-aq", "--filter", &filter]);
@@ -33,7 +33,7 @@ impl Drop for CleanUp {
     }
 }
 
-async fn runtime(scope: &str, dir: &Path) -> (DockerRuntime, CleanUp) {
+async fn runtime(scope: &str, dir: &Path) -> (DockerRuntime, CleanUpGuard) {
     runtime_with_program(scope, dir, Program::static_file(BUSYBOX)).await
 }
 
@@ -41,7 +41,7 @@ async fn runtime_with_program(
     scope: &str,
     dir: &Path,
     program: Program,
-) -> (DockerRuntime, CleanUp) {
+) -> (DockerRuntime, CleanUpGuard) {
     let options = DockerOptions {
         scope: scope.to_owned(),
         run_dir: dir.join("run"),
@@ -51,7 +51,7 @@ async fn runtime_with_program(
         own_network: false,
         over_ipv6: false,
     };
-    let clean_up = CleanUp(scope.to_owned());
+    let clean_up = CleanUpGuard(scope.to_owned());
     let runtime = DockerRuntime::connect(options).await;
     let runtime = runtime.expect("a Docker engine should be running (start dockerd)");
     import_image();
@@ -65,12 +65,12 @@ async fn a_symlink_in_a_volume_does_not_expose_the_hosts_files() {
     const STARTS: u32 = 8;
     let dir = tempfile::tempdir().unwrap();
     let (runtime, _clean_up) = runtime("test-links", dir.path()).await;
-    let scratch = Volume {
+    let empty_dir = Volume {
         name: "d".to_owned(),
         group: None,
         content: VolumeContent::Empty { memory: false },
     };
-    runtime.write_volumes(&pod("u"), &[scratch]).await.unwrap();
+    runtime.write_volumes(&pod("u"), &[empty_dir]).await.unwrap();
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
     let swap_script =
         "cd /d; b=/bin/busybox; while :; do $b mkdir x; $b rmdir x; $b ln -s /etc x; $b rm x; done";
@@ -78,7 +78,7 @@ async fn a_symlink_in_a_volume_does_not_expose_the_hosts_files() {
     writer.name = "writer".to_owned();
     writer.mounts.push(mount("d", "/d", ""));
     let writer_id = runtime.start_container(&writer).await.unwrap().id;
-    let mut started = 0;
+    let mut successful_starts = 0;
     for attempt in 0..STARTS {
         let mut spec = container("u", &sandbox_id, "[ ! -e /m/passwd ]");
         spec.mounts.push(mount("d", "/m", "x"));
@@ -92,9 +92,9 @@ async fn a_symlink_in_a_volume_does_not_expose_the_hosts_files() {
             0,
             "attempt {attempt}"
         );
-        started += 1;
+        successful_starts += 1;
     }
-    println!("{started} of {STARTS} started");
+    println!("{successful_starts} of {STARTS} started");
     let status = docker(&["inspect", "--format", "{{.State.Status}}", &writer_id]);
     assert_eq!(status.trim(), "running", "the writer must not stay paused");
     // A container stays paused if the process that paused it has exited. The next `list` must resume the container.
@@ -116,13 +116,13 @@ async fn the_engines_event_stream_reports_only_real_changes() {
     let spec = container("u", &sandbox_id, "exec sleep 1000");
     let id = runtime.start_container(&spec).await.unwrap().id;
     let mut changes = runtime.changed();
-    let settled = async {
+    let wait_until_quiet = async {
         // First skip the events of the two starts, which may arrive late.
         while let Ok(notification) = tokio::time::timeout(QUIET_TIME, changes.changed()).await {
             notification.unwrap();
         }
     };
-    tokio::time::timeout(TIMEOUT, settled)
+    tokio::time::timeout(TIMEOUT, wait_until_quiet)
         .await
         .expect("notifications should stop when nothing changes");
     docker(&["kill", &id]);
@@ -130,9 +130,10 @@ async fn the_engines_event_stream_reports_only_real_changes() {
         .await
         .expect("the container's exit should cause a notification")
         .unwrap();
-    assert_eq!(wait_for_exit(&runtime, &id).await.code, 137);
+    assert_eq!(wait_for_exit(&runtime, &id).await.code, 137); // 128 + SIGKILL
 }
 
+/// A "self image" is an image that the runtime builds from a local program, here busybox.
 #[actix_web::test]
 async fn an_image_of_the_program_has_its_entry_point() {
     let dir = tempfile::tempdir().unwrap();
@@ -171,11 +172,12 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
     for old in images().lines() {
         docker(&["rmi", "-f", old]); // left by a killed test
     }
+    // Replaces the program and builds its image. Returns the runtime, its guard, the image's id and the image's name.
     let build = async |content: &[u8]| {
-        let staged = dir.path().join("made");
-        std::fs::copy(BUSYBOX, &staged).unwrap(); // copies the file mode too
-        std::fs::write(&staged, content).unwrap();
-        std::fs::rename(&staged, &program).unwrap();
+        let new_file = dir.path().join("made");
+        std::fs::copy(BUSYBOX, &new_file).unwrap(); // copies the file mode too
+        std::fs::write(&new_file, content).unwrap();
+        std::fs::rename(&new_file, &program).unwrap();
         let file = Program::static_file(&program);
         let (runtime, clean_up) = runtime_with_program("test-builds", dir.path(), file).await;
         let entrypoint = ["/busybox".to_owned(), "echo".to_owned()];
@@ -184,28 +186,28 @@ async fn a_build_replaces_the_image_of_the_previous_build() {
         (runtime, clean_up, id.trim().to_owned(), image)
     };
     let mut content = std::fs::read(BUSYBOX).unwrap();
-    let (_, _clean_up, first, first_name) = build(&content).await;
-    let (runtime, _clean_up, again, again_name) = build(&content).await;
-    assert_eq!(first, again, "an equal build must reuse the image");
-    assert_ne!(first_name, again_name);
+    let (_, _clean_up, first_id, first_name) = build(&content).await;
+    let (runtime, _clean_up, rebuilt_id, rebuilt_name) = build(&content).await;
+    assert_eq!(first_id, rebuilt_id, "the same content must keep its image");
+    assert_ne!(first_name, rebuilt_name);
     let sandbox_id = runtime.start_sandbox(&sandbox("u")).await.unwrap().id;
     let mut spec = container("u", &sandbox_id, "");
     (spec.command, spec.args) = (Vec::new(), Vec::new());
-    spec.image.clone_from(&again_name);
+    spec.image.clone_from(&rebuilt_name);
     let container_id = runtime.start_container(&spec).await.unwrap().id;
     content.push(0);
-    let (_, _clean_up, second, _) = build(&content).await;
+    let (_, _clean_up, second_id, _) = build(&content).await;
     let ids = images();
     assert!(
-        ids.contains(&first) && ids.contains(&second),
+        ids.contains(&first_id) && ids.contains(&second_id),
         "an image in use must stay: {ids}"
     );
     runtime.remove_container(&container_id).await.unwrap();
     content.push(0);
-    let (_, _clean_up, third, third_name) = build(&content).await;
+    let (_, _clean_up, third_id, third_name) = build(&content).await;
     assert_eq!(
         images().trim(),
-        third,
+        third_id,
         "only the newest image should be left"
     );
     docker(&["rmi", &third_name]);
@@ -231,11 +233,11 @@ async fn an_image_of_this_process_runs_with_its_libraries() {
     spec.image.clone_from(&image);
     let id = runtime.start_container(&spec).await.unwrap().id;
     let code = wait_for_exit(&runtime, &id).await.code;
-    let listed = log(&runtime, &id, LogQuery::default()).await;
-    assert_eq!(code, 0, "{listed}");
+    let test_list = log(&runtime, &id, LogQuery::default()).await;
+    assert_eq!(code, 0, "{test_list}");
     assert!(
-        listed.contains("the_engines_event_stream_reports_only_real_changes: test"),
-        "{listed}"
+        test_list.contains("the_engines_event_stream_reports_only_real_changes: test"),
+        "{test_list}"
     );
     runtime.remove_container(&id).await.unwrap();
     docker(&["rmi", &image]);

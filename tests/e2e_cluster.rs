@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use dev::{
-    Dev, NodeLine, STEP_TIMEOUT, block_on, busybox_image, client, is_running, items, signal,
+    Dev, NodeProcess, STEP_TIMEOUT, block_on, import_busybox_image, client, is_running, items, signal,
     status_of, until, web_manifest,
 };
 
@@ -26,15 +26,16 @@ const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(40);
 /// A killed node must vote again within this time: its process is started after 1 s and has 10 s to join.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(11);
 
-fn running_pods(dev: &Dev, wanted: usize) -> Result<Vec<Value>, String> {
+/// Returns the web pods if there are exactly `expected` of them and all are running.
+fn running_pods(dev: &Dev, expected: usize) -> Result<Vec<Value>, String> {
     let pods = dev.get(&["pods", "-l", "app=web"]);
     let pods = items(&pods);
     let running: Vec<_> = pods.iter().filter(|pod| is_running(pod)).cloned().collect();
-    if running.len() == wanted && pods.len() == wanted {
+    if running.len() == expected && pods.len() == expected {
         Ok(running)
     } else {
         Err(format!(
-            "{} of {wanted} running, {} in all",
+            "{} of {expected} running, {} in all",
             running.len(),
             pods.len()
         ))
@@ -82,9 +83,9 @@ fn kubectl_manages_a_deployment() {
     until("five pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
     dev.kubectl_ok(&["set", "env", "deployment/web", "COLOUR=blue"]);
     dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
-    let blue = until("five new pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
+    let blue_pods = until("five new pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
     let is_blue = |pod: &Value| pod["spec"]["containers"][0]["env"][1]["value"] == "blue";
-    assert!(blue.iter().all(is_blue));
+    assert!(blue_pods.iter().all(is_blue));
     dev.kubectl_ok(&["rollout", "undo", "deployment/web"]);
     dev.kubectl_ok(&["rollout", "status", "deployment/web", "--timeout=60s"]);
     let rolled_back = until("five old pods run", STEP_TIMEOUT, || running_pods(&dev, 5));
@@ -100,7 +101,7 @@ fn kubectl_manages_a_deployment() {
     dev.stop();
 }
 
-/// All nodes run pods, their APIs give the same answers, and a watch receives the changes.
+/// No node has a taint. The APIs of all nodes give the same answers, and a watch receives the changes.
 #[test]
 fn two_schedulable_nodes() {
     let dev = cluster_with_web(3);
@@ -139,9 +140,9 @@ fn two_schedulable_nodes() {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    let find_line = |wanted: &dyn Fn(&str) -> bool| {
+    let find_line = |expected: &dyn Fn(&str) -> bool| {
         let text = fs::read_to_string(watch_output.path()).unwrap();
-        if text.lines().any(wanted) {
+        if text.lines().any(expected) {
             Ok(())
         } else {
             Err(text)
@@ -179,7 +180,7 @@ fn container_statuses(pods: &[Value]) -> BTreeMap<String, Value> {
 }
 
 /// The process ids of each pod's containers. A process belongs to the pod that its `HOSTNAME` variable names.
-fn processes(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
+fn pids_by_pod(pods: &[Value]) -> BTreeMap<String, BTreeSet<u32>> {
     let hostname_variable = |name: &str| format!("HOSTNAME={name}").into_bytes();
     let mut found: BTreeMap<String, BTreeSet<u32>> = names(pods)
         .into_iter()
@@ -211,7 +212,7 @@ struct Victim {
 }
 
 impl Victim {
-    fn of(node: &NodeLine) -> Self {
+    fn of(node: &NodeProcess) -> Self {
         let status = status_of(node).unwrap();
         let member = status.members.into_iter().find(|m| m.name == node.name);
         Self {
@@ -227,7 +228,7 @@ impl Victim {
 
     /// Asks `api_node` whether the victim votes with a new Raft identity, and whether its old identity was removed.
     /// Until both are true, the cluster cannot survive the loss of another voter.
-    fn votes_again(&self, api_node: &NodeLine) -> Result<(), String> {
+    fn votes_again(&self, api_node: &NodeProcess) -> Result<(), String> {
         let status = status_of(api_node)?;
         let same_node = |member: &&MemberStatus| member.name == self.name;
         let members: Vec<_> = status.members.iter().filter(same_node).collect();
@@ -242,7 +243,7 @@ impl Victim {
 fn a_killed_agent_comes_back_and_adopts_its_pods() {
     let dev = cluster_with_web(3);
     let pods = running_pods(&dev, 3).unwrap();
-    let (old_statuses, live_pids) = (container_statuses(&pods), processes(&pods));
+    let (old_statuses, live_pids) = (container_statuses(&pods), pids_by_pod(&pods));
     assert!(
         live_pids.values().all(|pids| pids.len() == 1),
         "{live_pids:?}"
@@ -283,19 +284,19 @@ fn a_killed_agent_comes_back_and_adopts_its_pods() {
             old_statuses,
             "the containers should not have restarted"
         );
-        assert_eq!(processes(&pods), live_pids, "the pids should not change");
+        assert_eq!(pids_by_pod(&pods), live_pids, "the pids should not change");
     }
     dev.stop();
 }
 
-/// Arguments for `kubectl run` that bind the pod to a node.
+/// The argument for `kubectl run` that binds the pod to a node.
 fn node_override(node: &str) -> String {
     let overrides = json!({"spec": {"nodeName": node}});
     format!("--overrides={overrides}")
 }
 
 #[test]
-fn a_pods_failure_is_described() {
+fn kubectl_describe_explains_why_a_pod_fails() {
     let dev = Dev::start(1, "process");
     dev.kubectl_ok(&["run", "bare", "--image=any"]);
     dev.kubectl_ok(&["run", "wrong", "--image=any", "--", "/does/not/exist"]);
@@ -308,10 +309,10 @@ fn a_pods_failure_is_described() {
         "-c",
         "echo bye; exit 3",
     ]);
-    let await_description = |pod: &str, wanted: &[&str]| {
-        until(&format!("what is wrong with {pod}"), STEP_TIMEOUT, || {
+    let await_description = |pod: &str, expected: &[&str]| {
+        until(&format!("{pod} shows its failure"), STEP_TIMEOUT, || {
             let described = dev.kubectl_ok(&["describe", "pod", pod]);
-            let missing = wanted.iter().find(|text| !described.contains(**text));
+            let missing = expected.iter().find(|text| !described.contains(**text));
             missing.map_or(Ok(()), |text| Err(format!("no {text:?} in {described}")))
         });
     };
@@ -355,22 +356,23 @@ fn a_namespace_is_deleted_with_all_that_is_in_it() {
         "--timeout=60s",
     ]);
     let pods = dev.get(&["pods", "-n", "other"]);
-    let process_count = || processes(items(&pods)).into_values().flatten().count();
+    let process_count = || pids_by_pod(items(&pods)).into_values().flatten().count();
     assert_eq!(process_count(), 3);
     dev.kubectl_ok(&["delete", "namespace", "other", "--timeout=60s"]);
     assert_eq!(process_count(), 0);
-    let left = dev.get(&[
+    let remaining = dev.get(&[
         "deployments,replicasets,pods,configmaps,events",
         "-n",
         "other",
     ]);
-    assert_eq!(items(&left), [] as [Value; 0]);
+    assert_eq!(items(&remaining), [] as [Value; 0]);
     dev.stop();
 }
 
 /// Writes a numbered ConfigMap every 20 ms, through any node that answers. Remembers which writes were acknowledged.
 struct Writer {
     clients: Vec<Client>,
+    /// The name of each acknowledged ConfigMap, and the time of the acknowledgement.
     acknowledged: Vec<(String, Instant)>,
 }
 
@@ -419,7 +421,7 @@ impl Writer {
 #[test]
 fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
     const WRITES: usize = 400;
-    const KILL_AT: usize = 100;
+    const WRITES_BEFORE_KILL: usize = 100;
     let dev = Dev::start(3, "process");
     let nodes = dev.nodes();
     let leader = status_of(&nodes[0]).unwrap().leader;
@@ -438,7 +440,7 @@ fn no_acknowledged_write_is_lost_when_the_leader_is_killed() {
     let mut killed_at = None;
     block_on(async {
         for number in 0..WRITES {
-            if number == KILL_AT {
+            if number == WRITES_BEFORE_KILL {
                 victim.kill();
                 killed_at = Some(Instant::now());
             }
@@ -487,9 +489,9 @@ fn the_pods_of_a_silent_node_are_replaced_on_other_nodes() {
         .unwrap();
     // Suspend the node. Its connections stay open and its pods keep running, as in a network partition.
     signal(follower.pid, Signal::STOP);
-    let witness = dev.node(&leader);
-    let elsewhere = until("its pods run elsewhere", REPLACEMENT_TIMEOUT, || {
-        let list = block_on(client(&witness.api).get("/api/v1/namespaces/default/pods"))
+    let leader_node = dev.node(&leader);
+    let pod_list = until("the pods run elsewhere", REPLACEMENT_TIMEOUT, || {
+        let list = block_on(client(&leader_node.api).get("/api/v1/namespaces/default/pods"))
             .map_err(|error| error.to_string())?;
         let runs_elsewhere =
             |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != *follower.name;
@@ -500,7 +502,7 @@ fn the_pods_of_a_silent_node_are_replaced_on_other_nodes() {
             Err(format!("{count} of 3"))
         }
     });
-    assert!(items(&elsewhere).len() >= 3);
+    assert!(items(&pod_list).len() >= 3);
     signal(follower.pid, Signal::CONT);
     until("the node's old pods are gone", STEP_TIMEOUT, || {
         running_pods(&dev, 3)
@@ -523,11 +525,11 @@ fn the_web_manifest_runs_on_docker() {
     dev.stop();
 }
 
-/// A cluster in which a pod has read its ConfigMap and its Secret.
+/// Starts a cluster, and checks that the pod of `settings.yaml` reads its ConfigMap and its Secret.
 fn cluster_with_settings(runtime: &str) -> Dev {
     let dev = Dev::start(1, runtime);
     dev.kubectl_ok(&["apply", "-f", "deploy/manifests/settings.yaml"]);
-    let ended = || {
+    let has_ended = || {
         let pod = dev.get(&["pod", "settings"]);
         if pod["status"]["phase"] == "Succeeded" {
             Ok(())
@@ -535,7 +537,7 @@ fn cluster_with_settings(runtime: &str) -> Dev {
             Err(pod["status"].to_string())
         }
     };
-    until("the pod has run", STEP_TIMEOUT, ended);
+    until("the pod has run", STEP_TIMEOUT, has_ended);
     let logs = dev.kubectl_ok(&["logs", "settings"]);
     assert_eq!(logs, "hello\ntoken has 9 letters\nhello from a file\n9\n");
     dev.kubectl_ok(&["delete", "-f", "deploy/manifests/settings.yaml"]);
@@ -549,7 +551,7 @@ fn settings_reach_a_pod_as_environment_and_files() {
 
 #[test]
 fn settings_reach_a_pod_on_docker_and_an_absent_image_is_reported() {
-    busybox_image();
+    import_busybox_image();
     let dev = cluster_with_settings("docker");
     dev.kubectl_ok(&["run", "absent", "--image=registry.invalid/absent:1"]);
     until("the failed pull is reported", STEP_TIMEOUT, || {

@@ -15,10 +15,10 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, exists, signal, until};
+use dev::{FORMATION_TIMEOUT, KAGERO, STEP_TIMEOUT, process_exists, signal, until};
 
-/// Time limit for the whole demo: forming the cluster, deploying, the failure detector's 15 s, and the return of the
-/// node.
+/// Time limit for the whole demo. The demo forms a cluster, deploys pods, kills a node, needs 15 s to detect the loss,
+/// and waits for the node to return.
 const DEMO_TIMEOUT_SECONDS: &str = "150";
 /// Maximum time to clean up after a signal, with a dozen pods.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -31,30 +31,30 @@ const NOBODY: u32 = 65_534;
 
 /// Runs the program with a runtime directory of its own, in memory, so that leftovers are visible.
 struct Fixture {
-    runtime: TempDir,
+    runtime_dir: TempDir,
     /// A directory with a copy of the program. It is set if the program runs as a non-root user with access to Docker.
     home: Option<TempDir>,
 }
 
 impl Fixture {
     fn new() -> Self {
-        let runtime = std::env::var("XDG_RUNTIME_DIR").unwrap_or_else(|_| "/dev/shm".into());
+        let parent = std::env::var("XDG_RUNTIME_DIR").unwrap_or_else(|_| "/dev/shm".into());
         Self {
-            runtime: tempfile::tempdir_in(runtime).unwrap(),
+            runtime_dir: tempfile::tempdir_in(parent).unwrap(),
             home: None,
         }
     }
 
     /// Runs the program as a non-root user. That user may be unable to read root's directories, so new ones are made.
     fn without_root() -> Self {
-        let [runtime, home] = ["/dev/shm", "/tmp"].map(|parent| {
+        let [runtime_dir, home] = ["/dev/shm", "/tmp"].map(|parent| {
             let directory = tempfile::tempdir_in(parent).unwrap();
             chown(&directory, Some(NOBODY), None).unwrap();
             directory
         });
         fs::copy(KAGERO, home.path().join("kagero")).unwrap();
         Self {
-            runtime,
+            runtime_dir,
             home: Some(home),
         }
     }
@@ -62,13 +62,13 @@ impl Fixture {
     fn command(&self, name: &str) -> Command {
         let mut command = Command::new(KAGERO);
         if let Some(home) = &self.home {
-            let docker = fs::metadata("/var/run/docker.sock").unwrap().gid();
+            let docker_group = fs::metadata("/var/run/docker.sock").unwrap().gid();
             command = Command::new(home.path().join("kagero"));
-            command.uid(NOBODY).gid(docker).current_dir(home);
+            command.uid(NOBODY).gid(docker_group).current_dir(home);
         }
         command
             .arg(name)
-            .env("XDG_RUNTIME_DIR", self.runtime.path());
+            .env("XDG_RUNTIME_DIR", self.runtime_dir.path());
         command
     }
 
@@ -97,7 +97,7 @@ impl Fixture {
 
     /// The number of Docker containers that belong to this fixture's nodes.
     fn container_count(&self) -> usize {
-        let runtime_dir = self.runtime.path().to_str().unwrap().to_owned();
+        let runtime_dir = self.runtime_dir.path().to_str().unwrap().to_owned();
         let scopes = container_scopes();
         scopes
             .lines()
@@ -106,14 +106,15 @@ impl Fixture {
     }
 
     /// Asserts that no directory and no container of a node is left.
-    fn assert_empty(self) {
-        let left: Vec<_> = fs::read_dir(self.runtime.path()).unwrap().collect();
-        assert!(left.is_empty(), "{left:?}");
+    fn assert_no_leftovers(self) {
+        let leftovers: Vec<_> = fs::read_dir(self.runtime_dir.path()).unwrap().collect();
+        assert!(leftovers.is_empty(), "{leftovers:?}");
         assert_eq!(self.container_count(), 0);
     }
 }
 
-/// The scope labels of all nodes' containers at this engine.
+/// The label `kagero.dev/scope` of each Docker container, one per line. The label contains the directory of the
+/// container's node.
 fn container_scopes() -> String {
     let format = "{{.Label \"kagero.dev/scope\"}}";
     let listed = Command::new("docker")
@@ -152,13 +153,13 @@ fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
     let report = String::from_utf8(output.stdout).unwrap();
     let progress = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(0), "{progress}");
-    for part in [
+    for expected in [
         "12 pods running after",
         "the leader, by SIGKILL",
         "led 0.",
         "3 of 3 voters",
     ] {
-        assert!(report.contains(part), "{part} is missing in:\n{report}");
+        assert!(report.contains(expected), "{expected} is missing in:\n{report}");
     }
     if runtime == "process" {
         assert!(report.contains("Services do not work here"), "{report}");
@@ -184,7 +185,7 @@ fn assert_demo_succeeds(fixture: Fixture, runtime: &str) {
         "progress must not be redrawn without a terminal"
     );
     println!("{report}");
-    fixture.assert_empty();
+    fixture.assert_no_leftovers();
 }
 
 #[test]
@@ -206,8 +207,8 @@ fn demo_runs_on_docker() {
 fn dev_without_root_serves_http_and_dns_and_cleans_up() {
     for (stop_signal, code) in [(Signal::INT, Some(0)), (Signal::KILL, None)] {
         let fixture = Fixture::without_root();
-        let files = fixture.home.as_ref().unwrap().path();
-        let (kubeconfig, log) = (files.join("config"), files.join("log"));
+        let home = fixture.home.as_ref().unwrap().path();
+        let (kubeconfig, log) = (home.join("config"), home.join("log"));
         let mut dev = fixture.command("dev");
         dev.args(["--nodes", "1", "--kubeconfig", "config"]);
         let mut dev = dev.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
@@ -225,7 +226,7 @@ fn dev_without_root_serves_http_and_dns_and_cleans_up() {
         );
         assert_eq!(fs::metadata(&kubeconfig).unwrap().uid(), NOBODY);
         let mut kubectl = Command::new("kubectl");
-        kubectl.env("KUBECONFIG", &kubeconfig).env("HOME", files);
+        kubectl.env("KUBECONFIG", &kubeconfig).env("HOME", home);
         let applied = kubectl
             .args(["apply", "-f", "deploy/manifests/site.yaml"])
             .status();
@@ -233,22 +234,22 @@ fn dev_without_root_serves_http_and_dns_and_cleans_up() {
         let script = "curl -sSf -m 1 http://localhost/ && busybox nslookup site.default.svc.cluster.local 10.43.0.10";
         until("HTTP and DNS both work", STEP_TIMEOUT, || {
             let output = Command::new("sh").args(["-c", script]).output().unwrap();
-            let is_page = output.status.success() && output.stdout.starts_with(b"site-");
-            is_page.then_some(()).ok_or_else(|| format!("{output:?}"))
+            let got_page = output.status.success() && output.stdout.starts_with(b"site-");
+            got_page.then_some(()).ok_or_else(|| format!("{output:?}"))
         });
         signal(dev.id(), stop_signal);
         assert_eq!(dev.wait().unwrap().code(), code, "{}", printed());
         until("the cluster is removed", CLEANUP_TIMEOUT, || {
-            let files = fs::read_dir(fixture.runtime.path()).unwrap().count();
+            let file_count = fs::read_dir(fixture.runtime_dir.path()).unwrap().count();
             let script =
                 "docker ps --all --no-trunc | grep kagero-helper-; ip address | grep -F 10.42.0.1/";
-            let left = Command::new("sh").args(["-c", script]).output().unwrap();
-            let is_clean = files == 0 && left.stdout.is_empty();
+            let leftovers = Command::new("sh").args(["-c", script]).output().unwrap();
+            let is_clean = file_count == 0 && leftovers.stdout.is_empty();
             is_clean
                 .then_some(())
-                .ok_or_else(|| format!("{left:?} {}", printed()))
+                .ok_or_else(|| format!("{leftovers:?} {}", printed()))
         });
-        fixture.assert_empty();
+        fixture.assert_no_leftovers();
     }
 }
 
@@ -277,12 +278,12 @@ fn a_signal_ends_the_demo_and_leaves_nothing() {
     });
     assert_eq!(status.code(), Some(1));
     for node in nodes {
-        assert!(!exists(node), "a node still runs");
+        assert!(!process_exists(node), "a node still runs");
     }
-    fixture.assert_empty();
+    fixture.assert_no_leftovers();
 }
 
-/// No registry has this image, and the failure comes quickly: no process listens on port 1 of loopback.
+/// The image's registry is port 1 of loopback. No process listens there, so the pull fails quickly.
 #[test]
 fn an_unavailable_image_ends_the_demo_early() {
     const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(100);
@@ -295,23 +296,23 @@ fn an_unavailable_image_ends_the_demo_early() {
         .unwrap();
     let progress = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{progress}");
-    for part in [
+    for expected in [
         "waiting: ",
         "ErrImagePull",
         "error: no pod can run: 0 of 3; ",
     ] {
-        assert!(progress.contains(part), "{part} is missing in:\n{progress}");
+        assert!(progress.contains(expected), "{expected} is missing in:\n{progress}");
     }
     assert!(
         started_at.elapsed() < GIVE_UP_TIMEOUT,
         "{:?}",
         started_at.elapsed()
     );
-    fixture.assert_empty();
+    fixture.assert_no_leftovers();
 }
 
-/// Docker does not list a container that it is still creating. So each run stops the demo while containers are being
-/// created.
+/// Docker does not list a container that it is still creating, so the demo's cleanup could miss such a container. To
+/// test this, each round stops the demo while containers are being created.
 #[test]
 fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
     for count in [1, 4, 9, 16] {
@@ -332,7 +333,7 @@ fn stopping_the_demo_at_any_point_leaves_nothing_in_docker() {
                 .then_some(())
                 .ok_or_else(String::new)
         });
-        fixture.assert_empty();
+        fixture.assert_no_leftovers();
     }
 }
 
@@ -354,7 +355,7 @@ fn the_next_start_removes_the_leftovers_of_a_killed_demo() {
     let progress = String::from_utf8(next.stderr).unwrap();
     let expected_line = "removed what a killed cluster left: ";
     assert_eq!(progress.matches(expected_line).count(), 1, "{progress}");
-    fixture.assert_empty();
+    fixture.assert_no_leftovers();
 }
 
 #[test]
@@ -371,5 +372,5 @@ fn a_demo_that_times_out_fails_and_leaves_nothing() {
         "a failed demo must print no report"
     );
     assert!(progress.contains("error: "), "{progress}");
-    fixture.assert_empty();
+    fixture.assert_no_leftovers();
 }

@@ -21,7 +21,7 @@ use machines::{Machines, free_addresses};
 /// The time between the notice and the termination. No cloud gives less time than this.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// Maximum time of a leadership transfer with a debug build on a busy machine. An election by timeout takes longer.
-const HAND_OVER_MAX: Duration = Duration::from_millis(450);
+const TRANSFER_TIME_MAX: Duration = Duration::from_millis(450);
 /// How often to check for a new leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -34,8 +34,8 @@ fn start_four_nodes() -> (Machines, String) {
     }
     let leader = until("3 voters and 1 learner exist", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get("n1").line())?;
-        let standby = status.members.iter().filter(|m| m.role == "learner");
-        let is_complete = status.members.len() == 4 && standby.count() == 1;
+        let learners = status.members.iter().filter(|m| m.role == "learner");
+        let is_complete = status.members.len() == 4 && learners.count() == 1;
         is_complete
             .then_some(status.leader)
             .ok_or_else(|| format!("{:?}", status.members))
@@ -50,15 +50,15 @@ fn start_four_nodes() -> (Machines, String) {
 /// Checks that exactly three pods are ready on nodes other than `excluded`.
 fn check_pods_ready(machines: &Machines, api_node: &str, excluded: &str) -> Result<(), String> {
     let pods = machines.list(api_node, &["pods"]);
-    let elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != excluded;
-    let count = pods.iter().filter(elsewhere).count();
-    let missing = || {
+    let runs_elsewhere = |pod: &&Value| is_running(pod) && pod["spec"]["nodeName"] != excluded;
+    let count = pods.iter().filter(runs_elsewhere).count();
+    let describe_failure = || {
         format!(
             "{count} of {} run elsewhere than on {excluded:?}",
             pods.len()
         )
     };
-    (count == 3).then_some(()).ok_or_else(missing)
+    (count == 3).then_some(()).ok_or_else(describe_failure)
 }
 
 /// The name of any node other than `excluded`.
@@ -74,7 +74,7 @@ async fn metric(api: &str, name: &str) -> u64 {
     line.map_or(0, |count| count.trim().parse().unwrap())
 }
 
-/// How often these nodes noticed that there is no leader.
+/// How often these nodes started a pre-vote. A node starts one when it no longer hears a leader.
 fn pre_vote_count(apis: &[String]) -> u64 {
     let event = r#"kagero_raft_events_total{event="pre_vote"}"#;
     let counts = apis.iter().map(|api| block_on(metric(api, event)));
@@ -105,7 +105,7 @@ fn other_apis(machines: &Machines, excluded: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
+fn a_leader_is_replaced_within_its_notice_period() {
     let (mut machines, victim) = start_four_nodes();
     let api_node = other_node(&machines, &victim).to_owned();
     let api = machines.get(&api_node).api.clone();
@@ -117,26 +117,26 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
     let pre_votes_before = pre_vote_count(&survivors);
     let started_at = Instant::now();
     let evict = ["evict", &victim, "--in", "30s", "-o", "json", "--api", &api];
-    let (elected_at, evicted) = std::thread::scope(|scope| {
-        let watching = scope.spawn(|| block_on(wait_for_leader(&survivors)));
+    let (elected_at, eviction) = std::thread::scope(|scope| {
+        let watcher = scope.spawn(|| block_on(wait_for_leader(&survivors)));
         let (code, out, err) = machines.kagero(&evict);
         assert_eq!(code, 0, "{err}");
-        let evicted: Value = serde_json::from_str(&out).unwrap();
-        (watching.join().unwrap(), evicted)
+        let eviction: Value = serde_json::from_str(&out).unwrap();
+        (watcher.join().unwrap(), eviction)
     });
-    let since: Timestamp = evicted["since"].as_str().unwrap().parse().unwrap();
-    let took = Duration::try_from(elected_at.duration_since(since)).unwrap();
-    println!("another leader {took:?} after the announcement");
+    let announced_at: Timestamp = eviction["since"].as_str().unwrap().parse().unwrap();
+    let transfer_time = Duration::try_from(elected_at.duration_since(announced_at)).unwrap();
+    println!("another leader {transfer_time:?} after the announcement");
     assert!(
-        took < HAND_OVER_MAX,
-        "the leadership transfer took {took:?}"
+        transfer_time < TRANSFER_TIME_MAX,
+        "the leadership transfer took {transfer_time:?}"
     );
 
     until("pods run elsewhere", STEP_TIMEOUT, || {
         check_pods_ready(&machines, &api_node, &victim)
     });
     println!("pods run elsewhere {:?} after it", started_at.elapsed());
-    until("three others vote", STEP_TIMEOUT, || {
+    until("three other nodes vote", STEP_TIMEOUT, || {
         let status = status_of(&machines.get(&api_node).line())?;
         let has_vote = |role: &str| matches!(role, "leader" | "voter");
         let mut voters = status.members.iter().filter(|m| has_vote(&m.role));
@@ -163,8 +163,8 @@ fn a_leader_with_notice_is_replaced_before_its_machine_goes() {
     check_pods_ready(&machines, &api_node, &victim).unwrap();
     machines.kubectl_ok(&api_node, &["delete", "deployment", "web"]);
     until("no pod is left", STEP_TIMEOUT, || {
-        let left = machines.list(&api_node, &["pods"]);
-        let on_survivors = left
+        let remaining = machines.list(&api_node, &["pods"]);
+        let on_survivors = remaining
             .iter()
             .filter(|pod| pod["spec"]["nodeName"] != victim.as_str());
         let count = on_survivors.count();
@@ -181,15 +181,15 @@ fn a_leader_transfers_its_leadership_on_sigterm() {
     let pre_votes_before = pre_vote_count(&survivors);
     let stopped_at = SystemClock::new().wall();
     let (code, elected_at) = std::thread::scope(|scope| {
-        let watching = scope.spawn(|| block_on(wait_for_leader(&survivors)));
-        (machines.stop(&leader), watching.join().unwrap())
+        let watcher = scope.spawn(|| block_on(wait_for_leader(&survivors)));
+        (machines.stop(&leader), watcher.join().unwrap())
     });
-    let took = Duration::try_from(elected_at.duration_since(stopped_at)).unwrap();
-    println!("another leader {took:?} after SIGTERM");
+    let transfer_time = Duration::try_from(elected_at.duration_since(stopped_at)).unwrap();
+    println!("another leader {transfer_time:?} after SIGTERM");
     assert_eq!(code, Some(0));
     assert!(
-        took < HAND_OVER_MAX,
-        "the leadership transfer took {took:?}"
+        transfer_time < TRANSFER_TIME_MAX,
+        "the leadership transfer took {transfer_time:?}"
     );
     assert_eq!(
         pre_vote_count(&survivors),
@@ -200,7 +200,8 @@ fn a_leader_transfers_its_leadership_on_sigterm() {
     machines.kubectl_ok(api_node, &["delete", "deployment", "web"]);
 }
 
-/// A database of one pod, which adds a line to its file at each start. The volume moves with the pod.
+/// A database of one pod. At each start, the pod adds a line to a file and prints the number of lines. The annotation
+/// `kagero.dev/follow` makes the volume move with the pod.
 const DATABASE: &str = r#"apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: db}
@@ -223,21 +224,21 @@ spec:
 
 #[test]
 fn a_volume_moves_with_its_pod_after_a_termination_notice() {
-    let [store, files] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let url = format!("file://{}", store.path().display());
+    let [object_store, manifest_dir] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let url = format!("file://{}", object_store.path().display());
     let peer_addresses: [String; 3] = free_addresses();
     let mut machines = Machines::new(&peer_addresses);
     for (name, listen) in ["n1", "n2", "n3"].into_iter().zip(&peer_addresses) {
         machines.start(name, listen, &["--snapshots", &url]);
     }
-    until("three vote", FORMATION_TIMEOUT, || {
+    until("three nodes vote", FORMATION_TIMEOUT, || {
         let status = status_of(&machines.get("n1").line())?;
         let voters = status.members.iter().filter(|m| m.role != "learner");
         (voters.count() == 3)
             .then_some(())
             .ok_or("not yet".to_owned())
     });
-    let manifest = files.path().join("database.yaml");
+    let manifest = manifest_dir.path().join("database.yaml");
     std::fs::write(&manifest, DATABASE).unwrap();
     machines.kubectl_ok("n1", &["apply", "-f", manifest.to_str().unwrap()]);
     // Returns the pod's node, once the pod has found this number of lines in its file.
@@ -249,12 +250,12 @@ fn a_volume_moves_with_its_pod_after_a_termination_notice() {
             format!("no pod runs\n{events}")
         })?;
         let node = pod["spec"]["nodeName"].as_str().unwrap().to_owned();
-        let found = machines.kubectl(api_node, &["logs", "db-0"]).stdout;
-        let found = String::from_utf8(found).unwrap();
-        let is_there = found.trim() == lines && node != excluded;
-        is_there
+        let line_count = machines.kubectl(api_node, &["logs", "db-0"]).stdout;
+        let line_count = String::from_utf8(line_count).unwrap();
+        let is_expected = line_count.trim() == lines && node != excluded;
+        is_expected
             .then_some(node)
-            .ok_or_else(|| format!("{found:?} lines"))
+            .ok_or_else(|| format!("{line_count:?} lines"))
     };
     let victim = until("the database runs", STEP_TIMEOUT, || {
         database_node("n1", "1", "")

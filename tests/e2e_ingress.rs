@@ -30,7 +30,7 @@ const HOST: &str = "web.example.com";
 struct Cluster {
     machines: Machines,
     /// The HTTPS address of each node.
-    https: [String; 2],
+    https_addresses: [String; 2],
     pebble: Pebble,
 }
 
@@ -39,26 +39,27 @@ impl Cluster {
     /// although the first node is the leader and orders the certificates.
     fn start() -> Self {
         let [
-            a,
-            b,
-            c,
-            d,
-            first,
-            second,
-            http,
-            https,
+            acme_server,
+            acme_management,
+            dns_server,
+            dns_management,
+            first_peer,
+            second_peer,
+            first_http,
+            first_https,
             second_http,
             second_https,
         ] = free_addresses();
-        let addresses = [a, b, c, d].map(|address| address.parse().unwrap());
+        let addresses = [acme_server, acme_management, dns_server, dns_management];
+        let addresses = addresses.map(|address| address.parse().unwrap());
         let pebble = Pebble::start(addresses, second_http.parse().unwrap(), |program| {
             Command::new(program)
         });
-        let mut machines = Machines::new(std::slice::from_ref(&first));
+        let mut machines = Machines::new(std::slice::from_ref(&first_peer));
         machines.variables = vec![("SSL_CERT_FILE".to_owned(), pebble.server_ca_file())];
         for (name, listen, addresses) in [
-            ("n1", &first, format!("{http},{https}")),
-            ("n2", &second, format!("{second_http},{second_https}")),
+            ("n1", &first_peer, format!("{first_http},{first_https}")),
+            ("n2", &second_peer, format!("{second_http},{second_https}")),
         ] {
             let email = "me@example.com";
             let acme = ["--acme-email", email, "--acme-server", &pebble.directory];
@@ -67,7 +68,7 @@ impl Cluster {
         }
         Self {
             machines,
-            https: [https, second_https],
+            https_addresses: [first_https, second_https],
             pebble,
         }
     }
@@ -94,7 +95,7 @@ impl Cluster {
     /// Requests the page from each node, as a client that trusts Pebble. Each result ends with the certificates that
     /// the client received. An error explains why a certificate is not trusted.
     fn fetch_from_all_nodes(&self) -> Result<Vec<String>, String> {
-        let page = |address: &String| {
+        let fetch_page = |address: &String| {
             let mut curl = Command::new("curl");
             curl.args([
                 "-sS",
@@ -116,7 +117,7 @@ impl Cluster {
             let errors = format!("{errors}\n{}", self.machines.log("n1"));
             output.status.success().then_some(page).ok_or(errors)
         };
-        self.https.iter().map(page).collect()
+        self.https_addresses.iter().map(fetch_page).collect()
     }
 }
 
@@ -126,17 +127,18 @@ fn a_trusted_certificate_is_issued_and_renewed() {
     let machines = &cluster.machines;
     cluster.create_ingress("refused", REFUSED_HOST);
     cluster.create_ingress("web", HOST);
-    let first = until("clients trust the host", ISSUE_TIMEOUT, || {
+    let first_pages = until("clients trust the host", ISSUE_TIMEOUT, || {
         cluster.fetch_from_all_nodes()
     });
-    for page in &first {
+    for page in &first_pages {
         assert!(page.contains("there is no Service default/web"), "{page}");
         assert!(page.contains("BEGIN CERTIFICATE"), "{page}");
     }
     let challenges = ["configmap", "kagero-acme-challenges"];
-    let system = ["-n", "kube-system", "get"];
-    let tokens = machines.kubectl_ok("n2", &[&system[..], &challenges].concat());
-    assert!(tokens.contains(" 0 "), "challenges are left: {tokens}");
+    let get_in_system = ["-n", "kube-system", "get"];
+    let table = machines.kubectl_ok("n2", &[&get_in_system[..], &challenges].concat());
+    // The column `DATA` shows the number of keys, one for each open challenge.
+    assert!(table.contains(" 0 "), "challenges are left: {table}");
 
     let renew_annotation = "kagero.dev/renew-certificate-at=2020-01-01T00:00:00Z";
     machines.kubectl_ok(
@@ -145,10 +147,11 @@ fn a_trusted_certificate_is_issued_and_renewed() {
     );
     until("both nodes have a new certificate", ISSUE_TIMEOUT, || {
         let pages = cluster.fetch_from_all_nodes().unwrap();
-        let is_new = pages.iter().all(|page| !first.contains(page));
+        let is_new = pages.iter().all(|page| !first_pages.contains(page));
         is_new.then_some(()).ok_or_else(|| machines.log("n1"))
     });
 
+    // The refused order is retried after 2 min. Only after a second failure would the delay double.
     let events = machines.kubectl_ok("n1", &["get", "events"]);
     assert!(events.contains("CertificateIssued"), "{events}");
     assert!(events.contains("The next attempt is in 2 min"), "{events}");

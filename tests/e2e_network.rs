@@ -2,7 +2,7 @@
 //!
 //! Some checks are named after a Kubernetes conformance test; they verify the same behaviour as that test. Many checks
 //! share a cluster, because starting a cluster takes most of the time. Faster tests cover the kernel's rules
-//! (`src/pod_network/tests`) and the content of the rules (`src/actors/services`).
+//! (`src/pod_network/tests`) and the content of the rules (`src/actors/cluster_with_services`).
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -44,7 +44,7 @@ fn wait_for_pod_cidrs(lab: &Lab) -> Vec<Value> {
         let ready = |node: &&Value| {
             let conditions = node["status"]["conditions"].as_array();
             let mut conditions = conditions.into_iter().flatten();
-            conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")
+            conditions.any(|item| item["type"] == "Ready" && item["status"] == "True")
         };
         let nodes = nodes["items"].as_array().unwrap();
         let ready = nodes.iter().filter(ready);
@@ -73,11 +73,11 @@ fn cluster_on(mut lab: Lab) -> Lab {
     lab
 }
 
-/// The `ip` of each member of a list.
+/// The field `ip` of each item of a list.
 fn ips(list: &Value) -> Vec<String> {
     let members = list.as_array().into_iter().flatten();
     members
-        .map(|one| one["ip"].as_str().unwrap().to_owned())
+        .map(|item| item["ip"].as_str().unwrap().to_owned())
         .collect()
 }
 
@@ -86,12 +86,13 @@ fn addresses(lab: &Lab, pod: &str) -> Vec<String> {
     ips(&lab.get(1, &format!("pod {pod}")).unwrap()["status"]["podIPs"])
 }
 
-/// Port 80 of an address, for a URL.
-fn http(address: &str) -> String {
+/// Formats an IP address with port 80, for use in a URL.
+fn with_port_80(address: &str) -> String {
     SocketAddr::new(address.parse().unwrap(), 80).to_string()
 }
 
-/// Generates one test from several checks that share a cluster.
+/// Generates one test from several checks that share a cluster. After the checks come a colon, the test's name, and the
+/// expression that starts the cluster.
 #[macro_export]
 macro_rules! in_one_cluster {
     ($($check:ident)+: $test:ident $start:expr;) => {
@@ -105,30 +106,31 @@ macro_rules! in_one_cluster {
 
 /// Every pod, including one on the host's network, sends a request to every address of every pod.
 fn assert_all_pods_connect(lab: &Lab) {
-    let requests_to = |pod: String| {
+    let requests_to = |address: String| {
         format!(
             "curl -sS -m 5 http://{}/\n{}\n",
-            http(&pod),
-            ask_by_udp(&pod)
+            with_port_80(&address),
+            ask_by_udp(&address)
         )
     };
-    let pods = PODS.into_iter().flat_map(|pod| addresses(lab, pod));
-    let script: String = pods.map(requests_to).collect();
+    let all_addresses = PODS.into_iter().flat_map(|pod| addresses(lab, pod));
+    let script: String = all_addresses.map(requests_to).collect();
     for from in PODS.into_iter().chain(["host"]) {
         let printed = until("all answer", STEP_TIMEOUT, || lab.run_in(from, &script));
         let printed: Vec<_> = printed.lines().collect();
-        let all = PODS
+        // Each pod answers with its name, over HTTP and over UDP in each address family.
+        let expected = PODS
             .into_iter()
             .flat_map(|pod| vec![pod; 2 * lab.setup.pods.len()]);
-        assert_eq!(printed, all.collect::<Vec<_>>(), "{from}");
+        assert_eq!(printed, expected.collect::<Vec<_>>(), "{from}");
     }
 }
 
 /// Starts a pod on a machine's own network.
 fn start_host_network_pod(lab: &Lab) {
-    let command = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
-    let host = json!({"hostNetwork": true, "containers": [command]});
-    lab.start_pod("host", 1, &json!({}), &host);
+    let container = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
+    let spec = json!({"hostNetwork": true, "containers": [container]});
+    lab.start_pod("host", 1, &json!({}), &spec);
     let host_addresses = lab
         .setup
         .machines
@@ -156,7 +158,7 @@ fn pods_reach_each_other(lab: &mut Lab) {
     assert_all_pods_connect(lab);
 
     lab.kill(3);
-    let answer = lab.ask_from("pod-1", &http(&pods[2][0]));
+    let answer = lab.ask_from("pod-1", &with_port_80(&pods[2][0]));
     assert_eq!(
         answer.unwrap(),
         "pod-3",
@@ -171,10 +173,10 @@ fn pods_reach_each_other(lab: &mut Lab) {
             .ok_or_else(|| annotations.to_string())
     });
     assert_eq!(wait_for_pod_cidrs(lab), pod_cidrs);
-    let after = lab.get(3, "pod pod-3").unwrap()["status"].clone();
-    assert_eq!(after["podIP"], pods[2][0].as_str());
-    assert_eq!(ips(&after["podIPs"]), pods[2]);
-    assert_eq!(after["containerStatuses"][0]["restartCount"], 0);
+    let pod_status = lab.get(3, "pod pod-3").unwrap()["status"].clone();
+    assert_eq!(pod_status["podIP"], pods[2][0].as_str());
+    assert_eq!(ips(&pod_status["podIPs"]), pods[2]);
+    assert_eq!(pod_status["containerStatuses"][0]["restartCount"], 0);
     assert_all_pods_connect(lab);
     assert_eq!(
         lab.dropped_packets(),
@@ -221,12 +223,12 @@ fn await_only_responders(lab: &Lab, from: &str, address: &str, pods: &[&str]) {
 /// Waits until an Event of this object contains the text.
 fn await_event(lab: &Lab, object: &str, text: &str) {
     until(&format!("an Event says {text:?}"), STEP_TIMEOUT, || {
-        has_event(lab, object, text)
+        check_event(lab, object, text)
     });
 }
 
-/// Whether an Event of this object contains the text. The error lists all its Events.
-fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
+/// Succeeds if an Event of this object contains the text. The error lists all Events of the object.
+fn check_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
     let events = lab.kubectl(
         1,
         &format!("get events --field-selector involvedObject.name={object}"),
@@ -236,7 +238,7 @@ fn has_event(lab: &Lab, object: &str, text: &str) -> Result<(), String> {
 
 /// Waits until each pod has answered. Waiting is needed because a node on a busy machine may miss heartbeats. The
 /// other nodes then send no connections to that node's pods for some time.
-fn all_answer(lab: &Lab, from: &str, address: &str) {
+fn await_all_pods_answer(lab: &Lab, from: &str, address: &str) {
     await_only_responders(lab, from, address, &PODS);
 }
 
@@ -244,6 +246,7 @@ fn all_pod_names() -> BTreeSet<String> {
     PODS.map(str::to_owned).into()
 }
 
+/// A pod can resolve a Service by each shortened form of its name, and finds its SRV record.
 fn dns_partial_names(lab: &Lab) {
     for name in [
         "web",
@@ -251,17 +254,18 @@ fn dns_partial_names(lab: &Lab) {
         "web.default.svc",
         "web.default.svc.cluster.local",
     ] {
-        all_answer(lab, "pod-1", name);
+        await_all_pods_answer(lab, "pod-1", name);
     }
     let name = "_http._tcp.web.default.svc.cluster.local";
-    let records = lab.run_in("pod-1", &format!("nslookup -type=srv {name}"));
-    let records = records.unwrap();
+    let printed = lab.run_in("pod-1", &format!("nslookup -type=srv {name}"));
+    let printed = printed.unwrap();
     assert!(
-        records.contains("80 web.default.svc.cluster.local"),
-        "{records}"
+        printed.contains("80 web.default.svc.cluster.local"),
+        "{printed}"
     );
 }
 
+/// A pod with `hostname` and `subdomain` has a DNS name, and this name is in the pod's `/etc/hosts`.
 fn dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts(lab: &Lab) {
     for pod in PODS {
         for name in [
@@ -281,6 +285,7 @@ fn dns_cluster(lab: &Lab) {
     let name = "kubernetes.default.svc.cluster.local";
     let printed = lab.run_in("pod-1", &format!("nslookup {name}")).unwrap();
     assert!(printed.contains("10.43.0.1"), "{printed}");
+    // This script sends a DNS query over TCP, and prints the address at the end of the answer.
     let perl_script = r#"
         my $name = join "", map { chr(length) . $_ } qw(kubernetes default svc cluster local);
         my $query = pack("n6", 7, 256, 1, 0, 0, 0) . "$name\0" . pack("n2", 1, 1);
@@ -299,11 +304,11 @@ fn node_port(lab: &Lab) -> String {
     lab.get(1, "service web").unwrap()["spec"]["ports"][0]["nodePort"].to_string()
 }
 
-/// The DNS records of a fully qualified name, as nslookup prints them.
-fn records(lab: &Lab, kind: &str, name: &str) -> String {
+/// The DNS records of this type for `<name>.default.svc.cluster.local`, as nslookup prints them.
+fn dns_records(lab: &Lab, record_type: &str, name: &str) -> String {
     let fqdn = format!("{name}.default.svc.cluster.local");
     until("there are records", STEP_TIMEOUT, || {
-        lab.run_in("pod-1", &format!("nslookup -type={kind} {fqdn}"))
+        lab.run_in("pod-1", &format!("nslookup -type={record_type} {fqdn}"))
     })
 }
 
@@ -315,11 +320,11 @@ fn dns_services(lab: &Lab) {
     let address = lab.get(1, "service web").unwrap()["spec"]["clusterIP"].clone();
     let address = address.as_str().unwrap();
     for (name, addresses) in [("peers", pods.collect()), ("web", vec![address.to_owned()])] {
-        let printed = records(lab, "a", name);
+        let printed = dns_records(lab, "a", name);
         for address in &addresses {
             assert!(printed.contains(address), "{name}: {printed}");
         }
-        let printed = records(lab, "srv", &format!("_http._tcp.{name}"));
+        let printed = dns_records(lab, "srv", &format!("_http._tcp.{name}"));
         assert_eq!(
             printed.matches(" 80 ").count(),
             addresses.len(),
@@ -333,13 +338,15 @@ fn dns_services(lab: &Lab) {
     );
 }
 
+/// An ExternalName Service has a CNAME record that follows the Service's changes. As a ClusterIP Service, it gets an A
+/// record.
 fn dns_externalname(lab: &Lab) {
     let alias = json!({"type": "ExternalName", "externalName": "web.default.svc.cluster.local"});
     lab.apply(&[service("alias", alias)]);
-    all_answer(lab, "pod-1", "alias");
-    let await_record = |kind: &str, expected: &str| {
+    await_all_pods_answer(lab, "pod-1", "alias");
+    let await_record = |record_type: &str, expected: &str| {
         until("the record is updated", STEP_TIMEOUT, || {
-            let printed = records(lab, kind, "alias");
+            let printed = dns_records(lab, record_type, "alias");
             printed.contains(expected).then_some(()).ok_or(printed)
         });
     };
@@ -356,24 +363,27 @@ fn dns_externalname(lab: &Lab) {
     await_record("a", address.as_str().unwrap());
 }
 
+/// Pods and nodes reach every pod over HTTP and UDP.
 fn pod_to_pod_http_and_pod_to_pod_udp_and_node_to_pod_http_and_node_to_pod_udp(lab: &Lab) {
     start_host_network_pod(lab);
     assert_all_pods_connect(lab);
 }
 
+/// A NodePort Service answers at its name, at its ClusterIP, and at its port on every node.
 fn service_nodeport(lab: &Lab) {
     let port = node_port(lab);
     let address = lab.get(1, "service web").unwrap()["spec"]["clusterIP"].clone();
     for inside in ["web", address.as_str().unwrap()] {
-        all_answer(lab, "pod-1", inside);
+        await_all_pods_answer(lab, "pod-1", inside);
     }
     for number in 1..=NODES {
         for from in ["pod-1", ROUTER] {
-            all_answer(lab, from, &format!("10.77.{number}.2:{port}"));
+            await_all_pods_answer(lab, from, &format!("10.77.{number}.2:{port}"));
         }
     }
 }
 
+/// Session affinity can be switched on and off, both for the ClusterIP and for the node port.
 fn service_affinity_switch_clusterip_and_service_affinity_switch_nodeport(lab: &Lab) {
     let port = node_port(lab);
     for (affinity, count) in [("ClientIP", 1), ("None", NODES)] {
@@ -409,25 +419,25 @@ fn service_endpoint_latency(lab: &Lab) {
             .then_some(())
             .ok_or_else(|| format!("only {complete}"))
     });
-    all_answer(lab, "pod-3", "many-99");
+    await_all_pods_answer(lab, "pod-3", "many-99");
 }
 
 /// A cluster with three pods and Services that select them.
-fn services() -> Lab {
+fn cluster_with_services() -> Lab {
     let lab = cluster(Setup::IPV4);
     let selector = json!({"app": "web"});
-    let http = json!({"name": "http", "port": 80});
-    let ports = json!([http, {"name": "udp", "port": 80, "protocol": "UDP"}]);
+    let http_port = json!({"name": "http", "port": 80});
+    let ports = json!([http_port, {"name": "udp", "port": 80, "protocol": "UDP"}]);
     let node_port_spec = json!({"type": "NodePort", "selector": selector, "ports": ports});
-    let headless = json!({"clusterIP": "None", "selector": selector, "ports": [http]});
+    let headless = json!({"clusterIP": "None", "selector": selector, "ports": [http_port]});
     lab.apply(&[service("web", node_port_spec), service("peers", headless)]);
     lab
 }
 
-/// The pods of a Service change, and in the end only one is left.
+/// A Service stops sending requests to pods that are deleted or no longer match its selector.
 fn a_service_follows_its_pods(lab: &Lab) {
-    let by_udp = lab.run_in("pod-1", &ask_by_udp("web")).unwrap();
-    assert!(all_pod_names().contains(by_udp.trim()), "{by_udp}");
+    let udp_reply = lab.run_in("pod-1", &ask_by_udp("web")).unwrap();
+    assert!(all_pod_names().contains(udp_reply.trim()), "{udp_reply}");
     lab.kubectl(1, "delete pod pod-1 pod-2 --now").unwrap();
     assert_eq!(
         responding_pods(lab, "pod-3", "web"),
@@ -454,5 +464,5 @@ in_one_cluster! {
     service_nodeport
     service_affinity_switch_clusterip_and_service_affinity_switch_nodeport
     service_endpoint_latency
-    a_service_follows_its_pods: services_are_reached_from_pods_and_from_outside services();
+    a_service_follows_its_pods: services_are_reached_from_pods_and_from_outside cluster_with_services();
 }

@@ -72,9 +72,10 @@ fn run_pod_on(machines: &Machines, api_node: &str, name: &str, node: &str) -> Va
     })
 }
 
-/// The message with which `kagero recover` refuses, once the survivor has noticed that there is no leader.
+/// Runs `kagero recover` until the surviving node has noticed that there is no leader. The command must refuse each
+/// time. Returns the last error message.
 fn await_refusal(machines: &Machines, api: &str, flags: &[&str]) -> String {
-    until("no leader is heard", STEP_TIMEOUT, || {
+    until("the node misses its leader", STEP_TIMEOUT, || {
         let arguments = [&["recover", "--api", api], flags].concat();
         let (code, out, err) = machines.kagero(&arguments);
         assert_eq!((code, out.as_str()), (1, ""), "{err}");
@@ -86,7 +87,7 @@ fn await_refusal(machines: &Machines, api: &str, flags: &[&str]) -> String {
     })
 }
 
-/// Answers the command's question on a terminal; returns the exit code and the output.
+/// Runs `kagero` on a pseudo-terminal, and types `answer` at its prompt. Returns the exit code and the output.
 fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
     let mut child = Command::new("script")
         .args(["-qec", &format!("{KAGERO} {arguments}"), "/dev/null"])
@@ -105,7 +106,7 @@ fn run_on_terminal(arguments: &str, answer: &str) -> (i32, String) {
     (output.status.code().unwrap(), output_text)
 }
 
-/// Starts three nodes that all vote, with a ConfigMap `before` and three web servers.
+/// Starts three nodes that all vote, with a ConfigMap `older_pod` and three web servers.
 fn start_three_voters() -> Machines {
     let seeds: [String; 3] = free_addresses();
     let mut machines = Machines::new(&seeds);
@@ -144,14 +145,14 @@ fn assert_plan_is_shown(machines: &Machines, api: &str) {
     let dry_run = ["recover", "--api", api, "--dead", "n2,n3", "--dry-run"];
     let (code, plan, err) = machines.kagero(&dry_run);
     assert_eq!((code, err.as_str()), (0, ""));
-    for part in [
+    for expected in [
         "survives; its log wins",
         "dead: the operator's word",
         "epoch 0 ends, epoch 1 begins",
         "may be lost: every write that was acknowledged after entry",
         "2 of 3 voters are dead",
     ] {
-        assert!(plan.contains(part), "{part} is missing in:\n{plan}");
+        assert!(plan.contains(expected), "{expected} is missing in:\n{plan}");
     }
     let (code, json, _) = machines.kagero(&[&dry_run[..], &["-o", "json"]].concat());
     let json: Value = serde_json::from_str(&json).unwrap();
@@ -163,15 +164,15 @@ fn assert_plan_is_shown(machines: &Machines, api: &str) {
 }
 
 /// Recovers while a watch is open. The watch must end, and a watch from an older revision must get 410 Gone.
-fn recovers_with_an_open_watch(api: &str) {
+fn recover_with_an_open_watch(api: &str) {
     block_on(async {
         let client = client(api);
         let list = client
             .get(&format!("{CONFIG_MAPS}?resourceVersion=0"))
             .await
             .unwrap();
-        let before = list["metadata"]["resourceVersion"].as_str().unwrap();
-        let path = format!("{CONFIG_MAPS}?watch=true&resourceVersion={before}");
+        let old_version = list["metadata"]["resourceVersion"].as_str().unwrap();
+        let path = format!("{CONFIG_MAPS}?watch=true&resourceVersion={old_version}");
         let mut watch = client.watch(&path).await.unwrap();
         let (code, output_text) =
             run_on_terminal(&format!("recover --api {api} --dead n2,n3"), "y\n");
@@ -219,8 +220,8 @@ fn assert_cluster_serves_again(machines: &Machines, api: &str) {
     );
     let metrics = block_on(client(api).text("/metrics")).unwrap();
     assert!(metrics.contains("\nkagero_cluster_epoch 1\n"), "{metrics}");
-    let record = ["get", "-n", "kube-system", "configmap", "kagero-recovery-1"];
-    machines.kubectl_ok("n1", &record);
+    let get_record = ["get", "-n", "kube-system", "configmap", "kagero-recovery-1"];
+    machines.kubectl_ok("n1", &get_record);
 }
 
 #[test]
@@ -228,24 +229,22 @@ fn an_operator_recovers_the_cluster_after_two_of_three_voters_die() {
     let mut machines = start_three_voters();
     let pods = machines.list("n1", &["pods"]);
     let is_on_n1 = |pod: &&Value| pod["spec"]["nodeName"] == "n1";
-    let survivors: Vec<Value> = pods.iter().filter(is_on_n1).cloned().collect();
-    let pids_before = processes(&survivors);
+    let surviving_pods: Vec<Value> = pods.iter().filter(is_on_n1).cloned().collect();
+    let pids_before = processes(&surviving_pods);
     assert!(
-        !survivors.is_empty() && pids_before.values().all(|pids| pids.len() == 1),
+        !surviving_pods.is_empty() && pids_before.values().all(|pids| pids.len() == 1),
         "{pids_before:?}"
     );
-    let refused = machines.kagero(&["recover", "--api", &machines.get("n1").api, "--dry-run"]);
-    assert!(
-        refused.0 == 1 && refused.2.contains("nothing to recover"),
-        "{refused:?}"
-    );
+    let dry_run = ["recover", "--api", &machines.get("n1").api, "--dry-run"];
+    let (code, _, err) = machines.kagero(&dry_run);
+    assert!(code == 1 && err.contains("nothing to recover"), "{err}");
     for name in ["n2", "n3"] {
         machines.kill(name, &pods);
     }
     let api = machines.get("n1").api.clone();
     assert_refused_without_proof_of_death(&machines, &api);
     assert_plan_is_shown(&machines, &api);
-    recovers_with_an_open_watch(&api);
+    recover_with_an_open_watch(&api);
 
     assert_cluster_serves_again(&machines, &api);
     let new_addresses: [String; 2] = free_addresses();
@@ -255,25 +254,22 @@ fn an_operator_recovers_the_cluster_after_two_of_three_voters_die() {
     await_voters(&machines, "n4", 3);
     let pods = await_running_pods(&machines, "n5", 3);
     assert_eq!(
-        processes(&survivors),
+        processes(&surviving_pods),
         pids_before,
         "the survivor's containers should not have restarted"
     );
-    for pod in &survivors {
+    for pod in &surviving_pods {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
-        let same = pods.iter().find(|other| uid(other) == uid(pod));
-        let status = &same.expect("the pod should keep its uid")["status"];
+        let same_pod = pods.iter().find(|other| uid(other) == uid(pod));
+        let status = &same_pod.expect("the pod should keep its uid")["status"];
         assert_eq!(
             status["containerStatuses"],
             pod["status"]["containerStatuses"]
         );
     }
     machines.kubectl_ok("n5", &["get", "configmap", "after"]);
-    let refused = machines.kagero(&["recover", "--api", &api, "--dead", "n4", "--yes"]);
-    assert!(
-        refused.0 == 1 && refused.2.contains("nothing to recover"),
-        "{refused:?}"
-    );
+    let (code, _, err) = machines.kagero(&["recover", "--api", &api, "--dead", "n4", "--yes"]);
+    assert!(code == 1 && err.contains("nothing to recover"), "{err}");
     machines.kubectl_ok("n4", &["delete", "deployment", "web"]);
     await_running_pods(&machines, "n4", 0);
 }
@@ -297,6 +293,8 @@ fn await_adoption(machines: &Machines, orphan: &Value) {
     });
 }
 
+/// `n1` is cut off while the other voters create a ConfigMap and the pod `orphan`. Then those voters die, and `n1`
+/// recovers the cluster without these two objects. The pod still runs on `n4`, so the cluster must adopt it.
 #[test]
 fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     let addresses: [String; 4] = free_addresses();
@@ -312,7 +310,7 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     machines.start("n3", &addresses[2], &[]);
     machines.start("n4", &addresses[3], &["--voter", "never"]);
     await_voters(&machines, "n1", 3);
-    let before = run_pod_on(&machines, "n1", "before", "n4");
+    let older_pod = run_pod_on(&machines, "n1", "before", "n4");
     proxy.cut();
     until("n1 does not lead", STEP_TIMEOUT, || {
         match status_of(&machines.get("n2").line()) {
@@ -322,7 +320,7 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     });
     machines.kubectl_ok("n2", &["create", "configmap", "lost", "--from-literal=k=v"]);
     let orphan = run_pod_on(&machines, "n2", "orphan", "n4");
-    let pids_before = [pids_of(&before), pids_of(&orphan)];
+    let pids_before = [pids_of(&older_pod), pids_of(&orphan)];
     for name in ["n2", "n3"] {
         machines.kill(name, &[]);
     }
@@ -334,17 +332,17 @@ fn unreplicated_writes_are_lost_and_running_pods_are_adopted() {
     assert_eq!(code, 0, "{err}");
     assert!(out.contains("may be lost: every write"), "{out}");
 
-    let gone = machines.kubectl("n1", &["get", "configmap", "lost"]);
+    let get_output = machines.kubectl("n1", &["get", "configmap", "lost"]);
     assert!(
-        String::from_utf8_lossy(&gone.stderr).contains("NotFound"),
-        "{gone:?}"
+        String::from_utf8_lossy(&get_output.stderr).contains("NotFound"),
+        "{get_output:?}"
     );
     await_adoption(&machines, &orphan);
     // A node starts a new pod only after it has handled its existing pods. So once `next` runs, the node has already
     // killed every pod that it was going to kill.
     run_pod_on(&machines, "n1", "next", "n4");
     assert_eq!(
-        [pids_of(&before), pids_of(&orphan)],
+        [pids_of(&older_pod), pids_of(&orphan)],
         pids_before,
         "no pod should have been killed"
     );

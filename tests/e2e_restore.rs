@@ -27,9 +27,10 @@ use vms::Vms;
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A change must be in a snapshot within this time: the interval is 1 s, and a busy machine takes longer.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
-const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-const PODS: usize = 3;
+const NODE_NAMES: [&str; 3] = ["n1", "n2", "n3"];
+const POD_COUNT: usize = 3;
 
+/// The content of the `--manifests` folder. The ConfigMap comes before the Namespace that it needs.
 const MANIFESTS: &str = "apiVersion: v1
 kind: ConfigMap
 metadata: {name: said, namespace: mine}
@@ -71,14 +72,14 @@ impl Cluster {
             ["--snapshot-interval", "1s"],
             ["--manifests", manifests],
         ];
-        for (name, listen) in NAMES.into_iter().zip(&self.seeds) {
+        for (name, listen) in NODE_NAMES.into_iter().zip(&self.seeds) {
             self.machines.start(name, listen, &flags.concat());
         }
     }
 
     /// Kills all processes with SIGKILL, one right after the other. Pods keep running, except those in `pods`.
     fn kill_all(&mut self, pods: &[Value]) {
-        for name in NAMES {
+        for name in NODE_NAMES {
             self.machines.kill(name, pods);
         }
     }
@@ -89,7 +90,7 @@ impl Cluster {
             let status = status_of(&self.machines.get("n1").line())
                 .map_err(|error| format!("{error}\n{}", self.machines.log("n1")))?;
             let voters = status.members.iter().filter(|m| m.role != "learner");
-            (voters.count() == NAMES.len())
+            (voters.count() == NODE_NAMES.len())
                 .then_some(())
                 .ok_or_else(|| format!("{status:?}"))
         });
@@ -99,24 +100,24 @@ impl Cluster {
         until("the pods run", REPLACEMENT_TIMEOUT, || {
             let pods = self.machines.list("n2", &["pods"]);
             let count = pods.iter().filter(|pod| is_running(pod)).count();
-            let all_run = count == PODS && pods.len() == PODS;
+            let all_run = count == POD_COUNT && pods.len() == POD_COUNT;
             all_run
                 .then(|| pods.clone())
-                .ok_or_else(|| format!("{count} of {PODS} run, {} in all", pods.len()))
+                .ok_or_else(|| format!("{count} of {POD_COUNT} run, {} in all", pods.len()))
         })
     }
 
     /// Waits until a snapshot contains the current state; returns its file.
     fn wait_for_snapshot(&self) -> PathBuf {
         let line = self.machines.get("n1").line();
-        let wanted = status_of(&line).unwrap().revision;
+        let current_revision = status_of(&line).unwrap().revision;
         until("a snapshot is current", SNAPSHOT_TIMEOUT, || {
             let (path, header) =
                 newest_snapshot(&self.archive.path().join("snapshots")).ok_or("none")?;
-            let is_current = header.revision >= wanted;
+            let is_current = header.revision >= current_revision;
             is_current
                 .then_some(path)
-                .ok_or_else(|| format!("{header:?}, wanted {wanted}"))
+                .ok_or_else(|| format!("{header:?}, wanted {current_revision}"))
         })
     }
 
@@ -154,7 +155,7 @@ fn create_config_map(cluster: &Cluster, name: &str) {
     cluster.machines.kubectl_ok("n1", &create);
 }
 
-/// Checks that the ConfigMap from the manifests exists.
+/// Waits until the ConfigMap from the manifests exists.
 fn await_manifests_applied(cluster: &Cluster) {
     until("the manifests are applied", SNAPSHOT_TIMEOUT, || {
         let get = [
@@ -183,7 +184,7 @@ fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value
     cluster.kill_all(&[]);
     cluster.start_all();
     cluster.await_voters();
-    let after = cluster.await_running_pods();
+    let restored_pods = cluster.await_running_pods();
     assert_eq!(
         processes(pods),
         pids_before,
@@ -191,8 +192,8 @@ fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value
     );
     for pod in pods {
         let uid = |pod: &Value| pod["metadata"]["uid"].clone();
-        let same = after.iter().find(|other| uid(other) == uid(pod));
-        let status = &same.expect("the pod should keep its uid")["status"];
+        let same_pod = restored_pods.iter().find(|other| uid(other) == uid(pod));
+        let status = &same_pod.expect("the pod should keep its uid")["status"];
         assert_eq!(
             status["containerStatuses"],
             pod["status"]["containerStatuses"]
@@ -201,15 +202,15 @@ fn assert_restore_keeps_pods(cluster: &mut Cluster, pods: &[Value]) -> Vec<Value
     cluster
         .machines
         .kubectl_ok("n3", &["get", "configmap", "before"]);
-    after
+    restored_pods
 }
 
-/// Checks that the restore is visible in the cluster and outside of it.
+/// Checks that a ConfigMap and `kagero status` report the restore, and that the leader writes snapshots again.
 fn assert_restore_is_reported(cluster: &Cluster) {
-    let record = ["get", "-n", "kube-system", "configmap", "kagero-restore-1"];
-    cluster.machines.kubectl_ok("n3", &record);
+    let get_record = ["get", "-n", "kube-system", "configmap", "kagero-restore-1"];
+    cluster.machines.kubectl_ok("n3", &get_record);
     let status_text = cluster.status();
-    for part in [
+    for expected in [
         "epoch 1 ",
         "restored ",
         " from epoch 0, ",
@@ -217,13 +218,13 @@ fn assert_restore_is_reported(cluster: &Cluster) {
         "may be lost: every write",
     ] {
         assert!(
-            status_text.contains(part),
-            "{part} is missing in:\n{status_text}"
+            status_text.contains(expected),
+            "{expected} is missing in:\n{status_text}"
         );
     }
     await_manifests_applied(cluster);
     cluster.wait_for_snapshot();
-    let metrics = NAMES.map(|name| {
+    let metrics = NODE_NAMES.map(|name| {
         let api = cluster.machines.get(name).api.clone();
         block_on(client(&api).text("/metrics")).unwrap()
     });
@@ -237,7 +238,7 @@ fn assert_restore_is_reported(cluster: &Cluster) {
 }
 
 /// Kills all nodes and pods, and damages the newest snapshot. The cluster must be restored from the previous snapshot.
-fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
+fn assert_damaged_snapshot_is_skipped(cluster: &mut Cluster, pods: &[Value]) {
     create_config_map(cluster, "again");
     let older = cluster.wait_for_snapshot();
     create_config_map(cluster, "damaged");
@@ -255,10 +256,10 @@ fn skips_a_damaged_snapshot(cluster: &mut Cluster, pods: &[Value]) {
     cluster.await_running_pods();
     let status_text = cluster.status();
     let name = newer.file_name().unwrap().to_str().unwrap();
-    for part in ["epoch 2 ", "not usable: snapshots/", name] {
+    for expected in ["epoch 2 ", "not usable: snapshots/", name] {
         assert!(
-            status_text.contains(part),
-            "{part} is missing in:\n{status_text}"
+            status_text.contains(expected),
+            "{expected} is missing in:\n{status_text}"
         );
     }
     for name in ["before", "again"] {
@@ -281,7 +282,7 @@ fn the_cluster_is_restored_with_its_pods_after_all_nodes_are_killed() {
     cluster.wait_for_snapshot();
     let pods = assert_restore_keeps_pods(&mut cluster, &pods);
     assert_restore_is_reported(&cluster);
-    skips_a_damaged_snapshot(&mut cluster, &pods);
+    assert_damaged_snapshot_is_skipped(&mut cluster, &pods);
     cluster
         .machines
         .kubectl_ok("n1", &["delete", "deployment", "web"]);
@@ -293,7 +294,7 @@ fn a_missing_store_or_invalid_manifest_is_refused_at_the_start() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("bad.yaml"), "---\nkind: Pod\n").unwrap();
     let manifests = folder.path().to_str().unwrap();
-    for (flags, parts) in [
+    for (flags, expected_texts) in [
         (
             ["--snapshots", "file:///nowhere/k"],
             ["--snapshots", "no such folder: /nowhere/k"],
@@ -306,8 +307,8 @@ fn a_missing_store_or_invalid_manifest_is_refused_at_the_start() {
     ] {
         let (code, _, errors) = machines.kagero(&[&["run", "--init"], &flags[..]].concat());
         assert_eq!(code, 2, "{errors}");
-        for part in parts {
-            assert!(errors.contains(part), "{part} is missing in: {errors}");
+        for expected in expected_texts {
+            assert!(errors.contains(expected), "{expected} is missing in: {errors}");
         }
     }
 }
@@ -319,8 +320,10 @@ fn run_offline(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// Each round starts a new cluster from the same secret. The kubeconfig that was made before the first round must work
+/// in both.
 #[test]
-fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
+fn a_kubeconfig_still_works_after_all_machines_are_replaced() {
     let mut vms = Vms::new();
     let (secret, kubeconfig) = (vms.file("secret"), vms.file("kubeconfig"));
     let server = format!("{}:6443", vms::address(1));
@@ -353,22 +356,23 @@ fn one_secret_makes_a_cluster_whose_kubeconfigs_outlive_all_machines() {
         let plain = String::from_utf8_lossy(&plain.stdout).into_owned();
         assert!(plain.contains("speaks https"), "{plain}");
         // A client with credentials of another cluster gets no data either.
-        let (foreign, foreign_kubeconfig) = (vms.file("foreign"), vms.file("theirs"));
-        fs::write(&foreign, run_offline(&["secret"])).unwrap();
-        fs::write(&foreign_kubeconfig, make_kubeconfig(&foreign)).unwrap();
+        let (foreign_secret, foreign_kubeconfig) = (vms.file("foreign"), vms.file("theirs"));
+        fs::write(&foreign_secret, run_offline(&["secret"])).unwrap();
+        fs::write(&foreign_kubeconfig, make_kubeconfig(&foreign_secret)).unwrap();
         let refused = vms.run_as_operator(&foreign_kubeconfig, "kubectl", &["get", "nodes"]);
         assert!(!refused.status.success(), "{refused:?}");
         if round == 0 {
             assert_empty_machine_gets_state(&mut vms, &kubeconfig, &secret);
         }
-        a_worker_joins_and_is_revoked(&mut vms, &kubeconfig, &secret);
+        assert_worker_joins_and_is_revoked(&mut vms, &kubeconfig, &secret);
         if round == 1 {
-            fs::write(&foreign_kubeconfig, make_kubeconfig(&secret)).unwrap();
-            the_secret_is_replaced(
+            let old_kubeconfig = foreign_kubeconfig; // reuses the file
+            fs::write(&old_kubeconfig, make_kubeconfig(&secret)).unwrap();
+            assert_secret_can_be_rotated(
                 &vms,
                 &secret,
                 &kubeconfig,
-                &foreign_kubeconfig,
+                &old_kubeconfig,
                 &make_kubeconfig,
             );
         }
@@ -383,15 +387,16 @@ fn assert_empty_machine_gets_state(vms: &mut Vms, kubeconfig: &Path, secret: &Pa
     vms.replace_last(secret);
     let server = format!("--server=https://{}:6443", vms::address(vms::MACHINES));
     until("the empty machine has the state", FORMATION_TIMEOUT, || {
-        let read =
+        let get_output =
             vms.run_as_operator(kubeconfig, "kubectl", &["get", "namespace/before", &server]);
-        let exists = read.status.success();
-        exists.then_some(()).ok_or_else(|| format!("{read:?}"))
+        let exists = get_output.status.success();
+        exists.then_some(()).ok_or_else(|| format!("{get_output:?}"))
     });
 }
 
-/// All nodes of this test read the operator's own file, so the new secret need not be copied.
-fn the_secret_is_replaced(
+/// Rotates the cluster's secret. All nodes of this test read the same file as the operator, so the new secret need not
+/// be copied to them.
+fn assert_secret_can_be_rotated(
     vms: &Vms,
     secret: &Path,
     kubeconfig: &Path,
@@ -404,33 +409,33 @@ fn the_secret_is_replaced(
     let started = vms.run_as_operator(kubeconfig, KAGERO, &rotate);
     assert!(started.status.success(), "{started:?}");
     fs::write(kubeconfig, make_kubeconfig(secret)).unwrap();
-    let nodes = |kubeconfig: &Path| {
-        let nodes = vms.run_as_operator(kubeconfig, "kubectl", &["get", "nodes"]);
-        nodes.status.success()
+    let is_accepted = |kubeconfig: &Path| {
+        let output = vms.run_as_operator(kubeconfig, "kubectl", &["get", "nodes"]);
+        output.status.success()
     };
     assert!(
-        nodes(old_kubeconfig) && nodes(kubeconfig),
+        is_accepted(old_kubeconfig) && is_accepted(kubeconfig),
         "both secrets must work"
     );
     let finished = vms.run_as_operator(kubeconfig, KAGERO, &[&rotate[..], &["--finish"]].concat());
     assert!(finished.status.success(), "{finished:?}");
     assert!(
-        nodes(kubeconfig) && !nodes(old_kubeconfig),
+        is_accepted(kubeconfig) && !is_accepted(old_kubeconfig),
         "only the new secret may work"
     );
     assert_eq!(fs::read_to_string(secret).unwrap().lines().count(), 1);
 }
 
-/// A worker joins with a token instead of the secret, runs a pod, and is then revoked. This must also work after all
-/// other machines were lost.
-fn a_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
+/// A worker joins with a token instead of the secret, runs a pod, and is then revoked. This must also work in a cluster
+/// whose machines were all replaced.
+fn assert_worker_joins_and_is_revoked(vms: &mut Vms, kubeconfig: &Path, secret: &Path) {
     let token = vms.file("token");
     let (secret, server) = (
         secret.to_str().unwrap(),
         format!("{}:6443", vms::address(2)),
     );
-    let allowed = ["--nodes", "n4", "--labels", "pool=spot", "--secret", secret];
-    let token_text = run_offline(&[&["token", "spot"][..], &allowed].concat());
+    let token_flags = ["--nodes", "n4", "--labels", "pool=spot", "--secret", secret];
+    let token_text = run_offline(&[&["token", "spot"][..], &token_flags].concat());
     fs::write(&token, token_text).unwrap();
     vms.start_worker(&token);
     let pod = vms.file("pod.yaml");

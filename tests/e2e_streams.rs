@@ -18,7 +18,8 @@ use tempfile::NamedTempFile;
 
 use dev::{Dev, KAGERO, STEP_TIMEOUT, is_running, signal, status_of, until};
 
-/// A pod for testing that `kubectl port-forward` also reaches a server that listens only on the pod's loopback address.
+/// A pod with two log lines and a web server. The server listens only on loopback, and `kubectl port-forward` must
+/// still reach it.
 const POD: &str = r#"
 apiVersion: v1
 kind: Pod
@@ -71,7 +72,8 @@ fn check_log_options(dev: &Dev) {
     });
 }
 
-/// Commands have standard input and exit codes; logs are shortened as the options request.
+/// `kubectl exec` passes on standard input, output and the exit code. `kubectl logs` follows its options, and `kubectl
+/// cp` works in both directions.
 #[test]
 fn pod_exec_websocket_and_kubectl_logs() {
     let (dev, context) = cluster_with_pod("18471");
@@ -90,7 +92,7 @@ fn pod_exec_websocket_and_kubectl_logs() {
     let errors = String::from_utf8(output.stderr).unwrap();
     assert!(errors.starts_with("err\n"), "{errors}");
 
-    // Send a mebibyte and read it back: the end of the input must be passed on, and nothing may be lost.
+    // Send a mebibyte and read it back: `cat` must see the end of its input, and no byte may be lost.
     let sent: Vec<u8> = (0..1_u32 << 20)
         .map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8)
         .collect();
@@ -138,7 +140,7 @@ fn pod_exec_websocket_and_kubectl_logs() {
 fn ports_of_a_pod_are_forwarded() {
     let (dev, context) = cluster_with_pod("18472");
     let stdout_file = NamedTempFile::new().unwrap();
-    let mut forward = dev
+    let mut port_forward = dev
         .kubectl_command(&["--context", &context, "port-forward", "web", ":18472"])
         .stdout(stdout_file.reopen().unwrap())
         .spawn()
@@ -170,12 +172,12 @@ fn ports_of_a_pod_are_forwarded() {
             "{output:?}"
         );
     }
-    forward.kill().unwrap();
-    forward.wait().unwrap();
+    port_forward.kill().unwrap();
+    port_forward.wait().unwrap();
     dev.stop();
 }
 
-/// A program that ends with its test.
+/// A child process that is killed when this value is dropped.
 struct ChildGuard(Child);
 
 impl Drop for ChildGuard {
@@ -186,12 +188,12 @@ impl Drop for ChildGuard {
 }
 
 /// A running program whose standard input stays open.
-struct Session {
+struct InteractiveProcess {
     child: ChildGuard,
     stdout: NamedTempFile,
 }
 
-impl Session {
+impl InteractiveProcess {
     fn start(command: &mut Command) -> Self {
         let stdout = NamedTempFile::new().unwrap();
         command
@@ -225,7 +227,7 @@ impl Session {
     }
 }
 
-/// Runs a pod that does nothing on this node.
+/// Runs a pod on `node`. The pod only sleeps.
 fn run_idle_pod(dev: &Dev, name: &str, node: &str) {
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
@@ -243,26 +245,26 @@ fn run_idle_pod(dev: &Dev, name: &str, node: &str) {
 fn a_stream_survives_the_loss_of_the_leader() {
     let dev = Dev::start(3, "process");
     let mut followers = dev.nodes();
-    let before = status_of(&followers[0]).unwrap();
-    followers.retain(|node| node.name != before.leader);
+    let old_status = status_of(&followers[0]).unwrap();
+    followers.retain(|node| node.name != old_status.leader);
     let (api_node, pod_node) = (&followers[0], &followers[1]);
     let context = format!("kagero-dev-{}", api_node.name);
     dev.kubectl_ok(&["config", "use-context", &context]);
     run_idle_pod(&dev, "first", &pod_node.name);
-    let mut cat = Session::start(&mut dev.kubectl_command(&["exec", "-i", "first", "--", "cat"]));
+    let mut cat = InteractiveProcess::start(&mut dev.kubectl_command(&["exec", "-i", "first", "--", "cat"]));
     cat.send("before\n");
     until("the stream echoes", STEP_TIMEOUT, || {
         cat.output_with("before\n")
     });
 
-    signal(dev.node(&before.leader).pid, Signal::KILL);
+    signal(dev.node(&old_status.leader).pid, Signal::KILL);
     until("a new leader is elected", STEP_TIMEOUT, || {
         let term = status_of(api_node)?.term;
-        (term > before.term)
+        (term > old_status.term)
             .then_some(())
             .ok_or_else(|| format!("term {term}"))
     });
-    // Once this pod runs, the new leader has a session with the node and has sent it its pods.
+    // Once this pod runs, the new leader has a session with the node and has sent the node's assignment.
     run_idle_pod(&dev, "second", &pod_node.name);
     cat.send("after\n");
     until("the stream still echoes", STEP_TIMEOUT, || {
@@ -273,14 +275,14 @@ fn a_stream_survives_the_loss_of_the_leader() {
     dev.stop();
 }
 
-/// `script` gives kubectl a terminal. In the pod, `stty` fails without one.
+/// The program `script` gives kubectl a terminal. In the pod, `stty` works only if the shell has a terminal too.
 #[test]
 fn exec_has_a_terminal_that_follows_the_clients_size() {
     let (dev, context) = cluster_with_pod("18473");
     let command =
         format!("tty; stty rows 31 cols 101; exec kubectl --context {context} exec -it web -- sh");
     let home = tempfile::tempdir().unwrap();
-    let mut shell = Session::start(
+    let mut shell = InteractiveProcess::start(
         Command::new("script")
             .args(["-qec", &command, "/dev/null"])
             .env("SHELL", "/bin/sh")
@@ -299,7 +301,8 @@ fn exec_has_a_terminal_that_follows_the_clients_size() {
         })
     };
     await_size("31 101\r");
-    // Only one dimension changes: stty sets each by itself, and kubectl may drop the second of two quick changes.
+    // Change only the width. stty sets width and height separately, and kubectl may drop the second of two quick
+    // changes.
     let resized = Command::new("stty")
         .args(["-F", client_terminal, "cols", "132"])
         .status();

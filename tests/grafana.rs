@@ -46,7 +46,7 @@ const METRICS: [&str; 27] = [
     "process_resident_memory_bytes",
     "up",
 ];
-/// Rates need two scrapes, and histograms need a request between them.
+/// All panels must show data within this time. A rate needs two scrapes, and a histogram needs a request between them.
 const DATA_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn dashboard() -> Value {
@@ -62,7 +62,7 @@ fn panels(dashboard: &Value) -> Vec<&Value> {
         .collect()
 }
 
-/// Each panel's title and expression, with the variables replaced.
+/// Each query expression with the title of its panel. Grafana's variables are replaced with fixed values.
 fn expressions(dashboard: &Value) -> Vec<(String, String)> {
     let mut expressions = Vec::new();
     for panel in panels(dashboard) {
@@ -132,6 +132,7 @@ fn panels_do_not_overlap_and_fit_the_width() {
     for panel in dashboard["panels"].as_array().unwrap() {
         let [x, y, w, h] =
             ["x", "y", "w", "h"].map(|side| panel["gridPos"][side].as_u64().unwrap());
+        // Grafana's grid has 24 columns.
         assert!(x + w <= 24, "{} is too wide", panel["title"]);
         for cell in (y..y + h).flat_map(|row| (x..x + w).map(move |column| (row, column))) {
             assert!(
@@ -229,7 +230,7 @@ fn provisioning_files_agree_with_the_dashboard() {
     );
     assert_eq!(prometheus["scrape_configs"][0]["job_name"], "kagero");
     let output = Command::new("promtool")
-        .args(["check", "config", "--syntax-only"]) // the certificates are on its machine
+        .args(["check", "config", "--syntax-only"]) // the certificate files do not exist here
         .arg("grafana/prometheus.yaml")
         .output()
         .unwrap();
@@ -294,7 +295,8 @@ impl Prometheus {
         }
     }
 
-    /// Number of series that an expression gives, without those whose value is NaN; an error if Prometheus refuses it.
+    /// Counts the series that an expression returns, except those whose value is NaN. Fails if Prometheus refuses the
+    /// query.
     fn count_series(&self, expression: &str) -> Result<usize, String> {
         let path = format!("/api/v1/query?query={}", percent_encoded(expression));
         let answer =
@@ -335,24 +337,24 @@ fn every_panel_shows_data_of_a_live_cluster() {
     let dev = Dev::start(3, "process");
     let nodes = dev.nodes();
     dev.kubectl_ok(&["apply", "-f", &dev.manifest(&web_manifest())]);
-    let ingress = ["create", "ingress", "web", "--rule=/*=web:80"];
-    dev.kubectl_ok(&ingress);
+    let create_ingress = ["create", "ingress", "web", "--rule=/*=web:80"];
+    dev.kubectl_ok(&create_ingress);
     let targets: Vec<_> = nodes.iter().map(|node| node.api.clone()).collect();
     let access = Access::of_kubeconfig(&dev.kubeconfig()).unwrap();
     let prometheus = Prometheus::start(&targets, &access.credentials.unwrap());
-    let mut missing = expressions(&dashboard());
+    let mut without_data = expressions(&dashboard());
     until("every panel shows data", DATA_TIMEOUT, || {
-        // One request per round, so that request rates are not empty.
+        // Send one request to the API and one to the Ingress in each round, so that the request rates have data.
         dev.kubectl_ok(&["get", "pods"]);
         let mut curl = Command::new("curl");
         curl.args(["-s", "-m", "1", "-o", "/dev/null", "http://127.0.0.1/"]);
         // The Service does not exist, but the error response is counted too.
         curl.status().unwrap();
-        missing.retain(|(_, expression)| !matches!(prometheus.count_series(expression), Ok(1..)));
-        if missing.is_empty() {
+        without_data.retain(|(_, expression)| !matches!(prometheus.count_series(expression), Ok(1..)));
+        if without_data.is_empty() {
             Ok(())
         } else {
-            Err(format!("{missing:#?}"))
+            Err(format!("{without_data:#?}"))
         }
     });
     let series_count = prometheus.count_series("kagero_raft_term").unwrap();

@@ -1,7 +1,7 @@
 //! Tests the API as clients see it: the actix-web application with the real store and the real write path, without
 //! consensus and controllers.
 //!
-//! `http_lists.rs` tests lists and watches, `http_server.rs` connections, and `kubectl_api.rs` the API with kubectl.
+//! `http_lists.rs` tests lists and watches, `http_server.rs` tests connections, and `kubectl_api.rs` uses kubectl.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -60,8 +60,8 @@ async fn an_object_is_created_read_changed_and_deleted() {
         .await
         .fails(409, "AlreadyExists");
 
-    let merge = "application/merge-patch+json";
-    let changed = patch(&api, &uri, merge, &json!({"data": {"k": "w"}}))
+    let merge_patch = "application/merge-patch+json";
+    let changed = patch(&api, &uri, merge_patch, &json!({"data": {"k": "w"}}))
         .await
         .json();
     assert_eq!(changed["data"]["k"], "w");
@@ -85,7 +85,7 @@ async fn an_object_is_created_read_changed_and_deleted() {
 }
 
 #[actix_web::test]
-async fn bodies_may_be_yaml_or_lack_type_and_kind() {
+async fn a_body_may_be_yaml_and_may_lack_content_type_and_kind() {
     let (_backend, api) = start().await;
     let yaml = TestRequest::post()
         .uri(CONFIG_MAPS)
@@ -172,8 +172,8 @@ async fn errors_are_status_objects() {
         .uri(CONFIG_MAPS)
         .set_payload(r#"{"metadata":"#);
     send(&api, truncated).await.fails(400, "BadRequest");
-    let dry = format!("{CONFIG_MAPS}?dryRun=Some");
-    post(&api, &dry, &config_map("a", &json!({})))
+    let dry_run_uri = format!("{CONFIG_MAPS}?dryRun=Some");
+    post(&api, &dry_run_uri, &config_map("a", &json!({})))
         .await
         .fails(400, "BadRequest");
     get(&api, &format!("{CONFIG_MAPS}?resourceVersion=x"))
@@ -210,10 +210,10 @@ async fn a_404_names_the_unsupported_resource() {
             "/openapi/v3/apis/frogs.example.com/v1",
         ),
     ];
-    for (path, what) in unserved {
+    for (path, resource_name) in unserved {
         let status = get(&api, path).await.fails(404, "NotFound");
         let message = status["message"].as_str().unwrap();
-        let expected_message = format!("Kagero does not serve {what} (yet)");
+        let expected_message = format!("Kagero does not serve {resource_name} (yet)");
         assert!(message.ends_with(&expected_message), "{path}: {message}");
         // kubectl debug reads the details of a 404 without checking that they exist.
         assert!(status["details"].is_object(), "{path}: {status}");
@@ -223,9 +223,9 @@ async fn a_404_names_the_unsupported_resource() {
 #[actix_web::test]
 async fn a_dry_run_writes_nothing() {
     let (_backend, api) = start().await;
-    let dry = format!("{CONFIG_MAPS}?dryRun=All");
+    let dry_run_uri = format!("{CONFIG_MAPS}?dryRun=All");
     assert_eq!(
-        post(&api, &dry, &config_map("a", &json!({}))).await.code,
+        post(&api, &dry_run_uri, &config_map("a", &json!({}))).await.code,
         201
     );
     get(&api, &format!("{CONFIG_MAPS}/a"))
@@ -250,12 +250,12 @@ async fn tables_and_metadata_are_served_when_asked() {
         .await
         .json();
     assert!(bare["rows"][0]["object"].is_null());
-    let partial = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
+    let as_metadata = "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io";
     let write = TestRequest::put()
         .uri(&uri)
-        .insert_header(("accept", partial));
+        .insert_header(("accept", as_metadata));
     let written = send(&api, write.set_json(config_map("a", &json!({})))).await;
-    let partial = get_as(&api, &uri, partial).await.json();
+    let partial = get_as(&api, &uri, as_metadata).await.json();
     assert_eq!(written.json(), partial);
     assert_eq!(partial["kind"], "PartialObjectMetadata");
     assert!(partial.get("data").is_none());
@@ -263,7 +263,7 @@ async fn tables_and_metadata_are_served_when_asked() {
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Writes a status in which a pod's container `a` runs on the node `n1`, and sets the container's log.
+/// Binds the pod `p` to the node `n1`, reports its container `a` as running, and sets the container's log.
 async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) {
     let binding = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "n1"}});
     let bound = post(api, &format!("{PODS}/p/binding"), &binding).await;
@@ -273,8 +273,8 @@ async fn run_pod(backend: &Addr<Backend>, api: &impl Api, log: &[&'static str]) 
         .fails(400, "BadRequest");
     let running = json!({"status": {"containerStatuses": [{"name": "a", "state": {"running": {}}, "ready": true,
         "restartCount": 0, "image": "i", "imageID": ""}]}});
-    let merge = "application/merge-patch+json";
-    let patched = patch(api, &format!("{PODS}/p/status"), merge, &running).await;
+    let merge_patch = "application/merge-patch+json";
+    let patched = patch(api, &format!("{PODS}/p/status"), merge_patch, &running).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     let pieces = log.iter().copied().map(Bytes::from).collect();
     backend
@@ -292,26 +292,26 @@ async fn followers_of_an_idle_log_do_not_block_new_readers() {
     assert_eq!(post(&api, PODS, &pod).await.code, 201);
     run_pod(&backend, &api, &["one\n"]).await;
     backend.send(KeepLogsOpen).await.unwrap();
-    let mut followers = VecDeque::new();
+    let mut log_streams = VecDeque::new();
     for _ in 0..300 {
         let follow = TestRequest::get().uri(&format!("{PODS}/p/log?follow=true"));
         let answer = api.call(follow.to_request()).await.unwrap();
         assert_eq!(answer.status(), 200);
-        followers.push_back(answer.into_body());
+        log_streams.push_back(answer.into_body());
     }
     assert_eq!(get(&api, &format!("{PODS}/p/log")).await.text(), "one\n");
-    let first = followers.pop_front().unwrap();
-    let cut_off = actix_web::body::to_bytes(first).await;
-    assert!(cut_off.is_err(), "a cut stream must end with an error");
+    // To make room for new readers, the server has closed the oldest stream.
+    let first = log_streams.pop_front().unwrap();
+    let body = actix_web::body::to_bytes(first).await;
+    assert!(body.is_err(), "the stream must end with an error");
 }
 
 #[actix_web::test]
 async fn logs_are_streamed_from_the_pods_node() {
     let (backend, api) = start().await;
-    let pods = PODS;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "a", "image": "i"}, {"name": "b", "image": "i"}]}});
-    assert_eq!(post(&api, pods, &pod).await.code, 201);
-    let status = get(&api, &format!("{pods}/p/log"))
+    assert_eq!(post(&api, PODS, &pod).await.code, 201);
+    let status = get(&api, &format!("{PODS}/p/log"))
         .await
         .fails(400, "BadRequest");
     assert_eq!(
@@ -319,24 +319,24 @@ async fn logs_are_streamed_from_the_pods_node() {
         "a container name must be specified for pod p, choose one of: [a b]"
     );
     assert_eq!(
-        get(&api, &format!("{pods}/p/log?container=a")).await.text(),
+        get(&api, &format!("{PODS}/p/log?container=a")).await.text(),
         ""
     );
 
     run_pod(&backend, &api, &["one\n", "two\n"]).await;
     assert_eq!(
-        get(&api, &format!("{pods}/p/log?container=a&follow=true"))
+        get(&api, &format!("{PODS}/p/log?container=a&follow=true"))
             .await
             .text(),
         "one\ntwo\n"
     );
     assert_eq!(
-        get(&api, &format!("{pods}/p/log?container=a&tailLines=1"))
+        get(&api, &format!("{PODS}/p/log?container=a&tailLines=1"))
             .await
             .text(),
         "two\n"
     );
-    get(&api, &format!("{pods}/p/log?container=a&previous=true"))
+    get(&api, &format!("{PODS}/p/log?container=a&previous=true"))
         .await
         .fails(400, "BadRequest");
 }
@@ -416,10 +416,10 @@ async fn schemas_can_be_cached_by_their_hash() {
     let (_backend, api) = start().await;
     let v2 = get(&api, "/openapi/v2").await;
     assert_eq!(v2.json()["swagger"], "2.0");
-    let tag = v2.header("etag").to_owned();
+    let etag = v2.header("etag").to_owned();
     let cached = TestRequest::get()
         .uri("/openapi/v2")
-        .insert_header(("if-none-match", tag.clone()));
+        .insert_header(("if-none-match", etag.clone()));
     assert_eq!(send(&api, cached).await.code, 304);
     let protobuf = TestRequest::get().uri("/openapi/v2").insert_header((
         "accept",
@@ -427,7 +427,7 @@ async fn schemas_can_be_cached_by_their_hash() {
     ));
     let protobuf = send(&api, protobuf).await;
     assert_eq!(protobuf.body[..5], *b"\x0a\x032.0");
-    assert_ne!(protobuf.header("etag"), tag);
+    assert_ne!(protobuf.header("etag"), etag);
     let index = get(&api, "/openapi/v3").await.json();
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"]
         .as_str()
@@ -436,10 +436,10 @@ async fn schemas_can_be_cached_by_their_hash() {
     let document = get(&api, &url).await;
     assert!(document.json()["components"]["schemas"].is_object());
     assert_eq!(document.header("cache-control"), "public, immutable");
-    let tag = document.header("etag").to_owned();
+    let etag = document.header("etag").to_owned();
     let cached = TestRequest::get()
         .uri(&url)
-        .insert_header(("if-none-match", tag));
+        .insert_header(("if-none-match", etag));
     assert_eq!(send(&api, cached).await.code, 304);
     get(&api, "/openapi/v3/apis/nothing/v1")
         .await
@@ -456,6 +456,7 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
     let contact = Contact::decode(contact.to_string().as_bytes()).unwrap();
     let submit = Submit(vec![register(None, PeerId(0xaa), &contact)]);
     assert!(backend.send(submit).await.unwrap()[0].is_ok());
+    // No Kagero process has registered this Node, so nothing can receive a notice for it.
     let foreign = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "foreign"}});
     assert_eq!(post(&api, "/api/v1/nodes", &foreign).await.code, 201);
     let evict = |node: &str, in_ms: u64| json!({"node": node, "inMs": in_ms});
@@ -478,18 +479,18 @@ async fn a_termination_notice_is_passed_to_the_nodes_process() {
     assert_eq!(refused["message"], r#"nodes "n2" not found"#);
     let foreign = post(&api, EVICTIONS, &evict("foreign", 0)).await;
     foreign.fails(409, "Conflict");
-    let too_late = post(&api, EVICTIONS, &evict("n1", 86_400_001)).await;
-    too_late.fails(400, "BadRequest");
+    let over_one_day = post(&api, EVICTIONS, &evict("n1", 86_400_001)).await;
+    over_one_day.fails(400, "BadRequest");
     let unknown_field = json!({"node": "n1", "inMs": 1, "force": true});
     let unknown_field = post(&api, EVICTIONS, &unknown_field).await;
     unknown_field.fails(400, "BadRequest");
     get(&api, EVICTIONS).await.fails(405, "MethodNotAllowed");
 }
 
-/// Writes, changes, watches and deletes an object by all verbs that clients use.
+/// Creates, reads, changes, watches and deletes an object. If `has_status` is true, also writes its `/status`.
 async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool) {
     let (_backend, api) = start().await;
-    let merge = "application/merge-patch+json";
+    let merge_patch = "application/merge-patch+json";
     let created = post(&api, collection, &object).await;
     assert_eq!(created.code, 201, "{}", created.text());
     let created = created.json();
@@ -504,10 +505,10 @@ async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool
     );
 
     let label = json!({"metadata": {"labels": {"a": "b"}}});
-    let patched = patch(&api, &uri, merge, &label).await.json();
+    let patched = patch(&api, &uri, merge_patch, &label).await.json();
     assert_eq!(patched["metadata"]["labels"]["a"], "b");
-    let since = created["metadata"]["resourceVersion"].as_str().unwrap();
-    let watch = format!("{collection}?watch=1&timeoutSeconds=1&resourceVersion={since}");
+    let created_version = created["metadata"]["resourceVersion"].as_str().unwrap();
+    let watch = format!("{collection}?watch=1&timeoutSeconds=1&resourceVersion={created_version}");
     let event = get(&api, &watch).await;
     let event: Value = serde_json::from_str(event.text().lines().next().unwrap()).unwrap();
     assert_eq!(
@@ -517,7 +518,7 @@ async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool
     if has_status {
         let status =
             json!({"status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.1"}]}}, "spec": null});
-        let written = patch(&api, &format!("{uri}/status"), merge, &status)
+        let written = patch(&api, &format!("{uri}/status"), merge_patch, &status)
             .await
             .json();
         assert_eq!(written["status"], status["status"]);
@@ -540,6 +541,7 @@ async fn assert_all_verbs_work(collection: &str, object: Value, has_status: bool
     assert_eq!(get(&api, collection).await.json()["items"], json!([]));
 }
 
+/// Ingresses support all verbs, and have a `/status`.
 #[actix_web::test]
 async fn ingress_api() {
     let service = json!({"service": {"name": "web", "port": {"name": "http"}}});
@@ -547,11 +549,14 @@ async fn ingress_api() {
     let rule = json!({"host": "a.example.com", "http": {"paths": [path]}});
     let ingress = json!({"metadata": {"name": "web"}, "spec": {"rules": [rule]}});
     let collection = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
-    assert_all_verbs_work(collection, ingress, true).await;
+    let has_status = true;
+    assert_all_verbs_work(collection, ingress, has_status).await;
 }
 
+/// IngressClasses support all verbs.
 #[actix_web::test]
 async fn ingressclass_api() {
     let class = json!({"metadata": {"name": "mine"}, "spec": {"controller": "example.com/mine"}});
-    assert_all_verbs_work("/apis/networking.k8s.io/v1/ingressclasses", class, false).await;
+    let (collection, has_status) = ("/apis/networking.k8s.io/v1/ingressclasses", false);
+    assert_all_verbs_work(collection, class, has_status).await;
 }

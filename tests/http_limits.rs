@@ -1,8 +1,9 @@
-//! Tests the limits of a request: inputs just within and just beyond each bound of `resource::limits`, through the
-//! whole API.
+//! Tests the bounds in `resource::limits`. For each bound, the tests send the API an input just within the bound and an
+//! input just beyond it.
 //!
 //! An input within a bound is accepted, or refused for another reason. An input beyond a bound gets a 4xx answer that
-//! names the field, parameter or header. All tests run on a 2 MiB stack, because the server's threads may have no more.
+//! names the field, parameter or header. All tests run on a 2 MiB stack, because the server's threads may have stacks
+//! of only that size.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 #![allow(
@@ -34,8 +35,8 @@ const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
 /// In bytes: the default size of a thread's stack.
 const STACK_BYTES: usize = 2 << 20;
 
-/// Time limit of every request here, in an unoptimised build on a busy machine. Inputs beyond the bounds would take
-/// minutes.
+/// Time limit of every request here, in an unoptimised build on a busy machine. Without the bounds, some of the inputs
+/// would take minutes.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a test on a small stack.
@@ -48,30 +49,32 @@ fn on_a_small_stack<F: Future<Output = ()>>(test: impl FnOnce() -> F + Send + 's
     }
 }
 
-async fn send_timed(api: &impl Api, request: TestRequest) -> Answer {
+async fn send_with_time_limit(api: &impl Api, request: TestRequest) -> Answer {
     let start = Instant::now();
     let answer = send(api, request).await;
     assert!(start.elapsed() < TIMEOUT, "{:?}", start.elapsed());
     answer
 }
 
+/// Creates a ConfigMap as a dry run.
 async fn create(api: &impl Api, media_type: &'static str, body: impl Into<Vec<u8>>) -> Answer {
     let request = TestRequest::post().uri(&format!("{CONFIG_MAPS}?dryRun=All"));
     let request = request.insert_header(("content-type", media_type));
-    send_timed(api, request.set_payload(body.into())).await
+    send_with_time_limit(api, request.set_payload(body.into())).await
 }
 
+/// Patches a ConfigMap as a dry run.
 async fn patch(api: &impl Api, name: &str, media_type: &'static str, body: &Value) -> Answer {
     let request = TestRequest::patch().uri(&format!("{CONFIG_MAPS}/{name}?dryRun=All"));
     let request = request.insert_header(("content-type", media_type));
-    send_timed(api, request.set_payload(body.to_string())).await
+    send_with_time_limit(api, request.set_payload(body.to_string())).await
 }
 
 async fn get(api: &impl Api, uri: &str) -> Answer {
-    send_timed(api, TestRequest::get().uri(uri)).await
+    send_with_time_limit(api, TestRequest::get().uri(uri)).await
 }
 
-/// Asserts that a request was refused because it exceeds a bound, with a message that contains these words.
+/// Asserts that a request was refused with a 4xx code, and with a short message that contains these words.
 #[track_caller]
 fn assert_refused(answer: &Answer, words: &[&str]) {
     let status = answer.json();
@@ -97,20 +100,18 @@ fn assert_accepted(answer: &Answer) {
     );
 }
 
-/// A value inside this many nested lists or objects.
-fn nested(depth: usize, in_lists: bool) -> Value {
-    let wrap = |value, _| {
-        if in_lists {
-            json!([value])
-        } else {
-            json!({"a": value})
-        }
-    };
-    (0..depth).fold(json!(1), wrap)
+/// The number 1 inside `depth` nested objects.
+fn nested_objects(depth: usize) -> Value {
+    (0..depth).fold(json!(1), |value, _| json!({"a": value}))
+}
+
+/// The number 1 inside `depth` nested lists.
+fn nested_lists(depth: usize) -> Value {
+    (0..depth).fold(json!(1), |value, _| json!([value]))
 }
 
 /// A ConfigMap with an unknown field. The API drops the field with a warning, but must parse it first.
-fn with_unknown(unknown: &Value) -> String {
+fn with_unknown_field(unknown: &Value) -> String {
     format!(r#"{{"metadata":{{"name":"x"}},"unknown":{unknown}}}"#)
 }
 
@@ -118,23 +119,23 @@ fn with_unknown(unknown: &Value) -> String {
 fn the_depth_of_bodies_is_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
-        for in_lists in [true, false] {
+        for nested in [nested_lists, nested_objects] {
             for media_type in [JSON, YAML] {
                 // The object itself is one level.
-                let within = with_unknown(&nested(DEPTH_MAX - 1, in_lists));
+                let within = with_unknown_field(&nested(DEPTH_MAX - 1));
                 assert_accepted(&create(&api, media_type, within).await);
-                let beyond = with_unknown(&nested(DEPTH_MAX, in_lists));
+                let beyond = with_unknown_field(&nested(DEPTH_MAX));
                 assert_refused(
                     &create(&api, media_type, beyond).await,
                     &["unknown", "Too deep"],
                 );
             }
         }
-        for open in [
+        for opening in [
             "[", "{\"a\":", "- ", "? ", "a:\n ", "&a [", "!a [", "{? ", "[? ",
         ] {
             for media_type in [JSON, YAML] {
-                let body = open.repeat(BODY_BYTES_MAX / open.len());
+                let body = opening.repeat(BODY_BYTES_MAX / opening.len());
                 assert_refused(&create(&api, media_type, body).await, &[]);
             }
         }
@@ -147,13 +148,13 @@ fn the_depth_of_a_patched_object_is_bounded() {
         let (_backend, api) = start().await;
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
         for media_type in [MERGE_PATCH, STRATEGIC_PATCH] {
-            let build = |depth| json!({"unknown": nested(depth, false)});
+            let build = |depth| json!({"unknown": nested_objects(depth)});
             assert_accepted(&patch(&api, "x", media_type, &build(DEPTH_MAX - 1)).await);
             let beyond = patch(&api, "x", media_type, &build(DEPTH_MAX)).await;
             assert_refused(&beyond, &["unknown", "Too deep"]);
         }
-        // Copies an object of half the maximum depth into its own innermost part: once exactly up to the limit, once
-        // one level deeper.
+        // The last operation puts an object of half the maximum depth into the innermost part of another such object.
+        // The result is `excess` levels deeper than the bound.
         for (excess, operation) in [
             (0, "copy"),
             (1, "copy"),
@@ -165,12 +166,12 @@ fn the_depth_of_a_patched_object_is_bounded() {
             let half = DEPTH_MAX / 2;
             let inner = format!("/b{}", "/a".repeat(half - 1 + excess));
             let last = match operation {
-                "add" => json!({"op": "add", "path": inner, "value": nested(half, false)}),
+                "add" => json!({"op": "add", "path": inner, "value": nested_objects(half)}),
                 _ => json!({"op": operation, "from": "/c", "path": inner}),
             };
             let operations = json!([
-                {"op": "add", "path": "/b", "value": nested(half + excess, false)},
-                {"op": "add", "path": "/c", "value": nested(half, false)},
+                {"op": "add", "path": "/b", "value": nested_objects(half + excess)},
+                {"op": "add", "path": "/c", "value": nested_objects(half)},
                 last,
             ]);
             let answer = patch(&api, "x", JSON_PATCH, &operations).await;
@@ -192,8 +193,8 @@ fn a_patch_that_keeps_copying_an_object_into_itself_is_refused() {
         let wrap = |value, _| json!({"a": value});
         let object: Value = (0..DEPTH_MAX / 2).fold(json!({}), wrap);
         let mut operations = vec![json!({"op": "add", "path": "/z", "value": object})];
-        for doubled in 0..11 {
-            let path = format!("/z{}", "/a".repeat((DEPTH_MAX / 2 + 1) << doubled));
+        for doublings in 0..11 {
+            let path = format!("/z{}", "/a".repeat((DEPTH_MAX / 2 + 1) << doublings));
             operations.push(json!({"op": "copy", "from": "/z", "path": path}));
         }
         let answer = patch(&api, "x", JSON_PATCH, &operations.into()).await;
@@ -205,7 +206,7 @@ fn a_patch_that_keeps_copying_an_object_into_itself_is_refused() {
 fn the_number_of_values_is_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
-        // Values beside the list's items: the object, its metadata, the name, and the list.
+        // Besides the list's items, the body has four values: the object, its metadata, the name, and the list.
         let overhead = 4;
         for (media_type, items) in [(JSON, &["0", "[]", "{}"][..]), (YAML, &["{}"])] {
             for item in items {
@@ -218,8 +219,8 @@ fn the_number_of_values_is_bounded() {
                 assert_refused(&beyond, &[&message, "Too many"]);
             }
             // Many entries with the same key.
-            let twice = format!("{{{}\"a\":0}}", r#""a":0,"#.repeat(VALUES_MAX));
-            assert_refused(&create(&api, media_type, twice).await, &["a: Too many"]);
+            let body = format!("{{{}\"a\":0}}", r#""a":0,"#.repeat(VALUES_MAX));
+            assert_refused(&create(&api, media_type, body).await, &["a: Too many"]);
         }
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
         let list = vec![0; VALUES_MAX / 2 + 1];
@@ -227,8 +228,8 @@ fn the_number_of_values_is_bounded() {
             {"op": "add", "path": "/b", "value": list},
             {"op": "copy", "from": "/b", "path": "/c"},
         ]);
-        let twice = patch(&api, "x", JSON_PATCH, &operations).await;
-        assert_refused(&twice, &["c[", "Too many"]);
+        let beyond = patch(&api, "x", JSON_PATCH, &operations).await;
+        assert_refused(&beyond, &["c[", "Too many"]);
     });
 }
 
@@ -237,12 +238,12 @@ fn names_and_texts_are_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         for media_type in [JSON, YAML] {
-            let build = |bytes| with_unknown(&json!({"k".repeat(bytes): 1}));
+            let build = |bytes| with_unknown_field(&json!({"k".repeat(bytes): 1}));
             assert_accepted(&create(&api, media_type, build(KEY_BYTES_MAX)).await);
             let beyond = create(&api, media_type, build(KEY_BYTES_MAX + 1)).await;
             assert_refused(&beyond, &["unknown.kkk", "Too long"]);
         }
-        // An alias repeats a text without sending it again.
+        // A YAML alias repeats a text without sending it again.
         let text = "x".repeat(1 << 20);
         let build = |aliases| {
             format!(
@@ -256,7 +257,7 @@ fn names_and_texts_are_bounded() {
             &["unknown[2]", "Too long"],
         );
         let padded = |bytes: usize| {
-            let object = with_unknown(&json!(1));
+            let object = with_unknown_field(&json!(1));
             format!("{object}{}", " ".repeat(bytes - object.len()))
         };
         assert_accepted(&create(&api, JSON, padded(BODY_BYTES_MAX)).await);
@@ -272,37 +273,37 @@ fn the_work_of_patches_is_bounded() {
     on_a_small_stack(async || {
         let (_backend, api) = start().await;
         assert_accepted(&post(&api, CONFIG_MAPS, &config_map("x", &json!({}))).await);
-        let run = async |first: Value, operation: Value, times: usize| {
-            let mut operations = vec![json!({"op": "add", "path": "/b", "value": first})];
+        let patch_repeatedly = async |value_of_b: Value, operation: Value, times: usize| {
+            let mut operations = vec![json!({"op": "add", "path": "/b", "value": value_of_b})];
             operations.extend(vec![operation; times]);
             patch(&api, "x", JSON_PATCH, &operations.into()).await
         };
         let test = json!({"op": "test", "path": "/b", "value": 1});
-        assert_accepted(&run(json!(1), test.clone(), PATCH_OPERATIONS_MAX - 1).await);
-        let beyond = run(json!(1), test, PATCH_OPERATIONS_MAX).await;
+        assert_accepted(&patch_repeatedly(json!(1), test.clone(), PATCH_OPERATIONS_MAX - 1).await);
+        let beyond = patch_repeatedly(json!(1), test, PATCH_OPERATIONS_MAX).await;
         assert_refused(&beyond, &["maximum operations"]);
 
-        let long = "x".repeat(1 << 20);
-        let copies = PATCH_COPIED_BYTES_MAX / long.len();
+        let long_text = "x".repeat(1 << 20);
+        let copies = PATCH_COPIED_BYTES_MAX / long_text.len();
         let copy = json!({"op": "copy", "from": "/b", "path": "/c"});
-        let within = run(json!(long), copy.clone(), copies - 1).await;
+        let within = patch_repeatedly(json!(long_text), copy.clone(), copies - 1).await;
         assert_accepted(&within);
         assert_refused(
-            &run(json!(long), copy, copies).await,
+            &patch_repeatedly(json!(long_text), copy, copies).await,
             &["/c", "copy in all"],
         );
 
         let list = vec![0; VALUES_MAX / 2];
         let shifts = PATCH_SHIFTED_ELEMENTS_MAX / list.len();
-        let replace = json!({"op": "add", "path": "/b/0", "value": 0});
-        assert_accepted(&run(json!(list), replace.clone(), shifts / 2).await);
-        let beyond = run(json!(list), replace, shifts).await;
+        let insert_at_front = json!({"op": "add", "path": "/b/0", "value": 0});
+        assert_accepted(&patch_repeatedly(json!(list), insert_at_front.clone(), shifts / 2).await);
+        let beyond = patch_repeatedly(json!(list), insert_at_front, shifts).await;
         assert_refused(&beyond, &["/b/0", "move in lists"]);
 
         let moves = PATCH_PLACED_VALUES_MAX / list.len();
-        let to_itself = json!({"op": "move", "from": "/b", "path": "/b"});
-        assert_accepted(&run(json!(list), to_itself.clone(), moves - 2).await);
-        let beyond = run(json!(list), to_itself, moves).await;
+        let move_to_itself = json!({"op": "move", "from": "/b", "path": "/b"});
+        assert_accepted(&patch_repeatedly(json!(list), move_to_itself.clone(), moves - 2).await);
+        let beyond = patch_repeatedly(json!(list), move_to_itself, moves).await;
         assert_refused(&beyond, &["/b", "add, move and copy in all"]);
     });
 }
@@ -313,7 +314,7 @@ fn patches_of_the_same_element_are_bounded() {
         let (_backend, api) = start().await;
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
         assert_accepted(&post(&api, "/api/v1/namespaces/default/pods", &pod).await);
-        for (times, within) in [
+        for (times, is_within) in [
             (PATCH_SAME_ELEMENT_MAX, true),
             (PATCH_SAME_ELEMENT_MAX + 1, false),
         ] {
@@ -321,8 +322,8 @@ fn patches_of_the_same_element_are_bounded() {
             let body = json!({"spec": {"containers": containers}}).to_string();
             let request = TestRequest::patch().uri("/api/v1/namespaces/default/pods/p?dryRun=All");
             let request = request.insert_header(("content-type", STRATEGIC_PATCH));
-            let answer = send_timed(&api, request.set_payload(body)).await;
-            if within {
+            let answer = send_with_time_limit(&api, request.set_payload(body)).await;
+            if is_within {
                 assert_accepted(&answer);
             } else {
                 assert_refused(&answer, &["spec.containers", "Too many"]);
@@ -349,6 +350,7 @@ fn urls_are_bounded() {
         let segments = format!("/api/v1{}", "/a".repeat(30_000));
         assert_refused(&get(&api, &segments).await, &["path: Too long"]);
 
+        // `a=1&pretty=` has 11 bytes.
         let query = |bytes: usize| format!("{CONFIG_MAPS}?a=1&pretty={}", "x".repeat(bytes - 11));
         assert_accepted(&get(&api, &query(QUERY_BYTES_MAX)).await);
         let beyond = get(&api, &query(QUERY_BYTES_MAX + 1)).await;
@@ -366,14 +368,15 @@ fn urls_are_bounded() {
             &["continue: Too long"],
         );
 
+        // `application/json` has 16 bytes.
         let accept = |bytes: usize| format!("application/json{}", ",".repeat(bytes - 16));
         let with_accept = |accept: String| {
             TestRequest::get()
                 .uri(CONFIG_MAPS)
                 .insert_header(("accept", accept))
         };
-        assert_accepted(&send_timed(&api, with_accept(accept(ACCEPT_BYTES_MAX))).await);
-        let beyond = send_timed(&api, with_accept(accept(ACCEPT_BYTES_MAX + 1))).await;
+        assert_accepted(&send_with_time_limit(&api, with_accept(accept(ACCEPT_BYTES_MAX))).await);
+        let beyond = send_with_time_limit(&api, with_accept(accept(ACCEPT_BYTES_MAX + 1))).await;
         assert_refused(&beyond, &["Accept: Too long"]);
     });
 }
@@ -405,14 +408,14 @@ fn selectors_are_bounded() {
                 "template": {"metadata": {"labels": {"a": "v0"}},
                     "spec": {"containers": [{"name": "c", "image": "i"}]}}}})
         };
-        for (requirements, values, within) in [
+        for (requirements, values, is_within) in [
             (SELECTOR_REQUIREMENTS_MAX, 1, true),
             (SELECTOR_REQUIREMENTS_MAX + 1, 1, false),
             (1, SELECTOR_VALUES_MAX, true),
             (1, SELECTOR_VALUES_MAX + 1, false),
         ] {
             let answer = post(&api, deployments, &build(requirements, values)).await;
-            if within {
+            if is_within {
                 assert_accepted(&answer);
             } else {
                 let status = answer.json();
@@ -439,7 +442,7 @@ fn varint(mut number: usize) -> Vec<u8> {
     out
 }
 
-/// A protobuf field that contains bytes.
+/// A protobuf field that contains bytes. Such a field has the wire type 2.
 fn field(tag: usize, inner: &[u8]) -> Vec<u8> {
     [varint(tag << 3 | 2), varint(inner.len()), inner.to_vec()].concat()
 }
@@ -461,21 +464,21 @@ fn protobuf_has_the_same_bounds() {
         assert_refused(&within, &["data"]);
         let beyond = create(&api, protobuf, data(VALUES_MAX + 1)).await;
         assert_refused(&beyond, &["data: Too many"]);
-        // `managedFields` contains JSON inside protobuf.
-        let managed = |depth: usize| {
-            let fields = field(1, nested(depth, false).to_string().as_bytes());
+        // `managedFields` (field 17) contains JSON inside protobuf, in `fieldsV1` (field 7).
+        let with_managed_fields = |depth: usize| {
+            let fields = field(1, nested_objects(depth).to_string().as_bytes());
             build(metadata(field(17, &field(7, &fields))))
         };
         // Four levels enclose the JSON: the object, its metadata, the list and the list's element.
-        assert_accepted(&create(&api, protobuf, managed(DEPTH_MAX - 4)).await);
+        assert_accepted(&create(&api, protobuf, with_managed_fields(DEPTH_MAX - 4)).await);
         for depth in [DEPTH_MAX - 3, DEPTH_MAX + 1] {
-            let beyond = create(&api, protobuf, managed(depth)).await;
+            let beyond = create(&api, protobuf, with_managed_fields(depth)).await;
             assert_refused(&beyond, &["managedFields", "Too deep"]);
         }
     });
 }
 
-/// Pieces of YAML that are special to its parser.
+/// Short sequences of texts that have a special meaning for a YAML parser.
 fn yaml_pieces() -> impl Strategy<Value = Vec<&'static str>> {
     let piece = prop::sample::select(vec![
         "[",
@@ -535,14 +538,14 @@ fn yaml_pieces() -> impl Strategy<Value = Vec<&'static str>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A YAML body that repeats any piece many times must be answered quickly.
+    /// A YAML body that repeats any piece many times must be parsed quickly.
     #[test]
-    fn repeated_yaml_is_parsed_quickly(before in yaml_pieces(), pieces in yaml_pieces()) {
+    fn repeated_yaml_is_parsed_quickly(prefix in yaml_pieces(), pieces in yaml_pieces()) {
         let piece = pieces.concat();
-        let body = before.concat() + &piece.repeat(30_000 / piece.len());
+        let body = prefix.concat() + &piece.repeat(30_000 / piece.len());
         let start = Instant::now();
         let _ = kagero::resource::schema::document::from_yaml(body.as_bytes());
-        let took = start.elapsed();
-        prop_assert!(took < Duration::from_secs(10), "{:?} for {:?}, {:?}", took, before, pieces);
+        let elapsed = start.elapsed();
+        prop_assert!(elapsed < Duration::from_secs(10), "{:?} for {:?}, {:?}", elapsed, prefix, pieces);
     }
 }

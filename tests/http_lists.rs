@@ -18,7 +18,7 @@ use support::client::{
 };
 use support::{CutWatchersOff, ForgetHistory};
 
-/// All pages of a list come from the same state.
+/// All pages of a list come from the same revision, even if objects are created between the pages.
 #[actix_web::test]
 async fn list_chunks() {
     let (backend, api) = start().await;
@@ -44,7 +44,8 @@ async fn list_chunks() {
     assert_eq!(all, expected);
 }
 
-/// A request for a page of a state that is no longer kept fails as expired, and the response shows how to continue.
+/// If the server no longer keeps the revision of a paged list, the request for the next page fails with `Expired`. The
+/// response has a new token, which continues the list at a newer revision.
 #[actix_web::test]
 async fn list_chunks_compacted() {
     let (backend, api) = start().await;
@@ -68,6 +69,7 @@ async fn list_chunks_compacted() {
     let rest = get(&api, &format!("{CONFIG_MAPS}?continue={token}"))
         .await
         .json();
+    // The rest has four `c-…`, eight `d-…`, and `e`.
     assert_eq!(names(&rest).len(), 4 + 8 + 1);
 }
 
@@ -84,25 +86,25 @@ async fn long_lists_are_streamed_whole() {
     let table = get_as(&api, "/api/v1/configmaps", TABLE).await.json();
     assert_eq!(table["rows"].as_array().unwrap().len(), 3_000);
     assert_eq!(table["columnDefinitions"][0]["name"], "Name");
-    // There is no `remainingItemCount`, because counting the rest would take longer than the response.
-    let one = get(&api, "/api/v1/configmaps?limit=1").await.json();
-    assert!(one["metadata"]["continue"].is_string());
-    assert!(one["metadata"]["remainingItemCount"].is_null());
+    // There is no `remainingItemCount`, because counting the remaining objects would take longer than sending the page.
+    let page = get(&api, "/api/v1/configmaps?limit=1").await.json();
+    assert!(page["metadata"]["continue"].is_string());
+    assert!(page["metadata"]["remainingItemCount"].is_null());
 }
 
 #[actix_web::test]
 async fn lists_honour_selectors_and_resource_versions() {
     let (backend, api) = start().await;
     fill(&backend, 4).await;
-    let one = get(
+    let by_name = get(
         &api,
         &format!("{CONFIG_MAPS}?fieldSelector=metadata.name%3Dc-00002"),
     )
     .await
     .json();
-    assert_eq!(names(&one), ["c-00002"]);
-    let both = "labelSelector=n%3D1&fieldSelector=metadata.name%3Dc-00002";
-    assert!(names(&get(&api, &format!("{CONFIG_MAPS}?{both}")).await.json()).is_empty());
+    assert_eq!(names(&by_name), ["c-00002"]);
+    let selectors = "labelSelector=n%3D1&fieldSelector=metadata.name%3Dc-00002";
+    assert!(names(&get(&api, &format!("{CONFIG_MAPS}?{selectors}")).await.json()).is_empty());
     let others = get(
         &api,
         &format!("{CONFIG_MAPS}?fieldSelector=metadata.name!%3Dc-00002"),
@@ -110,12 +112,12 @@ async fn lists_honour_selectors_and_resource_versions() {
     .await
     .json();
     assert_eq!(names(&others).len(), 3);
-    let current = one["metadata"]["resourceVersion"].as_str().unwrap();
-    let exact = |revision: &str| {
+    let current_revision = by_name["metadata"]["resourceVersion"].as_str().unwrap();
+    let exact_revision_uri = |revision: &str| {
         format!("{CONFIG_MAPS}?resourceVersion={revision}&resourceVersionMatch=Exact")
     };
-    assert_eq!(get(&api, &exact(current)).await.code, 200);
-    get(&api, &exact("1")).await.fails(410, "Expired");
+    assert_eq!(get(&api, &exact_revision_uri(current_revision)).await.code, 200);
+    get(&api, &exact_revision_uri("1")).await.fails(410, "Expired");
 }
 
 #[actix_web::test]
@@ -153,6 +155,7 @@ async fn a_watch_sends_existing_objects_and_then_changes() {
     );
 }
 
+/// Patches the labels and the data of a ConfigMap; returns its new `resourceVersion`.
 async fn update(api: &impl Api, name: &str, labels: &Value, data: &str) -> String {
     let change = json!({"metadata": {"labels": labels}, "data": {"k": data}});
     let uri = format!("{CONFIG_MAPS}/{name}");
@@ -175,17 +178,17 @@ async fn remove(api: &impl Api, name: &str) {
 #[actix_web::test]
 async fn watch_leaves_selector() {
     let (_backend, api) = start().await;
-    let from = post(&api, CONFIG_MAPS, &config_map("a", &json!({"on": "no"}))).await;
-    let from = version(&from.json());
-    let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=on%3Dyes&resourceVersion={from}");
+    let start_version = post(&api, CONFIG_MAPS, &config_map("a", &json!({"on": "no"}))).await;
+    let start_version = version(&start_version.json());
+    let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=on%3Dyes&resourceVersion={start_version}");
     let mut watch = Lines::open(&api, &uri, "").await;
     for on in ["yes", "no", "still-no", "yes"] {
         update(&api, "a", &json!({"on": on}), on).await;
     }
     assert_eq!(watch.event().await, event("ADDED", "a"));
-    let left = watch.next().await.unwrap();
-    assert_eq!(left["type"], "DELETED");
-    assert_eq!(left["object"]["metadata"]["labels"]["on"], "yes");
+    let deletion = watch.next().await.unwrap();
+    assert_eq!(deletion["type"], "DELETED");
+    assert_eq!(deletion["object"]["metadata"]["labels"]["on"], "yes");
     assert_eq!(watch.event().await, event("ADDED", "a"));
     update(&api, "a", &json!({"on": "yes"}), "changed").await;
     assert_eq!(watch.event().await, event("MODIFIED", "a"));
@@ -193,22 +196,23 @@ async fn watch_leaves_selector() {
     assert_eq!(watch.event().await, event("DELETED", "a"));
 }
 
-/// Ruby's `kubeclient` watches in this way.
+/// Ruby's `kubeclient` uses the path prefix `/watch/` instead of the parameter `watch`.
 #[actix_web::test]
 async fn a_watch_can_be_requested_by_its_path() {
     let (_backend, api) = start().await;
     let watch_path = CONFIG_MAPS.replace("/v1/", "/v1/watch/");
     let mut watch = Lines::open(&api, &watch_path, "").await;
-    let mut single_watch = Lines::open(&api, &format!("{watch_path}/b?watch=false"), "").await;
+    let mut watch_of_b = Lines::open(&api, &format!("{watch_path}/b?watch=false"), "").await;
     for name in ["a", "b"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({}))).await;
         assert_eq!(watch.event().await, event("ADDED", name));
     }
-    assert_eq!(single_watch.event().await, event("ADDED", "b"));
+    assert_eq!(watch_of_b.event().await, event("ADDED", "b"));
     let posted = post(&api, &watch_path, &config_map("c", &json!({}))).await;
     assert_eq!(posted.code, 405);
 }
 
+/// Each watch gets only the events of the objects that match its label selector.
 #[actix_web::test]
 async fn watch_label_filter() {
     let (_backend, api) = start().await;
@@ -216,7 +220,7 @@ async fn watch_label_filter() {
         let uri = format!("{CONFIG_MAPS}?watch=1&labelSelector=w%20in%20({values})");
         Lines::open(&api, &uri, "").await
     };
-    let (mut a, mut b, mut both) = (open("a").await, open("b").await, open("a,b").await);
+    let (mut watch_a, mut watch_b, mut watch_both) = (open("a").await, open("b").await, open("a,b").await);
     for name in ["a", "b", "c"] {
         post(&api, CONFIG_MAPS, &config_map(name, &json!({"w": name}))).await;
         update(&api, name, &json!({"w": name}), "changed").await;
@@ -227,11 +231,11 @@ async fn watch_label_filter() {
         let last = config_map(&format!("last-{name}"), &json!({"w": name}));
         post(&api, CONFIG_MAPS, &last).await;
     }
-    let lifecycle = |name: &str| ["ADDED", "MODIFIED", "DELETED"].map(|what| event(what, name));
+    let lifecycle = |name: &str| ["ADDED", "MODIFIED", "DELETED"].map(|event_type| event(event_type, name));
     for expected in [lifecycle("a"), lifecycle("b")].as_flattened() {
-        assert_eq!(both.event().await, *expected);
+        assert_eq!(watch_both.event().await, *expected);
     }
-    for (watch, name) in [(&mut a, "a"), (&mut b, "b")] {
+    for (watch, name) in [(&mut watch_a, "a"), (&mut watch_b, "b")] {
         for expected in lifecycle(name) {
             assert_eq!(watch.event().await, expected);
         }
@@ -239,6 +243,7 @@ async fn watch_label_filter() {
     }
 }
 
+/// A watch that is reopened at the last version that it saw gets all later changes.
 #[actix_web::test]
 async fn watch_from_version_and_watch_resume() {
     let (_backend, api) = start().await;
@@ -246,12 +251,12 @@ async fn watch_from_version_and_watch_resume() {
     post(&api, CONFIG_MAPS, &config_map("a", &json!({}))).await;
     let first = update(&api, "a", &json!({}), "1").await;
     assert_eq!(watch.event().await, event("ADDED", "a"));
-    let seen = version(&watch.next().await.unwrap()["object"]);
-    assert_eq!(seen, first);
+    let last_seen_version = version(&watch.next().await.unwrap()["object"]);
+    assert_eq!(last_seen_version, first);
     drop(watch);
     let second = update(&api, "a", &json!({}), "2").await;
     remove(&api, "a").await;
-    let uri = format!("{CONFIG_MAPS}?watch=1&resourceVersion={seen}");
+    let uri = format!("{CONFIG_MAPS}?watch=1&resourceVersion={last_seen_version}");
     let mut watch = Lines::open(&api, &uri, "").await;
     let next = watch.next().await.unwrap();
     assert_eq!(
@@ -261,19 +266,21 @@ async fn watch_from_version_and_watch_resume() {
     assert_eq!(watch.event().await, event("DELETED", "a"));
 }
 
+/// Watches that start at different versions get the later events in the same order.
 #[actix_web::test]
 async fn watch_same_order() {
     let (_backend, api) = start().await;
-    let mut first = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=1"), "").await;
+    let mut first_watch = Lines::open(&api, &format!("{CONFIG_MAPS}?watch=1"), "").await;
     let (mut watches, mut versions) = (Vec::new(), Vec::new());
     for round in 0..30 {
         let name = format!("c{}", round % 4);
+        // Each of the four ConfigMaps is created, updated and deleted, again and again.
         match round / 4 % 3 {
             0 => drop(post(&api, CONFIG_MAPS, &config_map(&name, &json!({}))).await),
             1 => drop(update(&api, &name, &json!({}), &round.to_string()).await),
             _ => remove(&api, &name).await,
         }
-        let version = version(&first.next().await.unwrap()["object"]);
+        let version = version(&first_watch.next().await.unwrap()["object"]);
         let uri = format!("{CONFIG_MAPS}?watch=1&resourceVersion={version}");
         watches.push(Lines::open(&api, &uri, "").await);
         versions.push(version);
@@ -319,13 +326,13 @@ async fn a_watch_ends_with_a_bookmark_at_its_timeout() {
     let bookmark = watch.next().await.unwrap();
     assert_eq!(bookmark["type"], "BOOKMARK");
     assert_eq!(bookmark["object"]["kind"], "ConfigMap");
-    let revisions = (
+    let (bookmark_revision, latest_revision) = (
         &bookmark["object"]["metadata"]["resourceVersion"],
         &created["metadata"]["resourceVersion"],
     );
     assert_eq!(
-        revisions.0, revisions.1,
-        "the bookmark should have the latest revision, even of another resource"
+        bookmark_revision, latest_revision,
+        "the bookmark should have the latest revision, even if a write to another resource created it"
     );
     assert!(watch.next().await.is_none());
 }
@@ -416,7 +423,7 @@ async fn a_watch_that_was_cut_off_ends_without_a_bookmark() {
     fill(&backend, 1).await;
     backend.send(CutWatchersOff).await.unwrap();
     post(&api, CONFIG_MAPS, &config_map("unseen", &json!({}))).await;
-    // At its timeout the watch would send a bookmark, for a revision whose changes it has not sent yet.
+    // Wait past the timeout. A bookmark at the timeout would name a revision whose change the watch has missed.
     tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
     assert_eq!(watch.event().await, event("ADDED", "c-00000"));
     assert!(watch.next().await.is_none());
@@ -424,11 +431,11 @@ async fn a_watch_that_was_cut_off_ends_without_a_bookmark() {
 
 /// In an earlier version, changing a 1 MB ConfigMap that had 4,000 watchers took 4 GB of memory.
 #[actix_web::test]
-async fn a_large_object_is_sent_to_all_in_small_pieces_and_without_a_copy() {
-    const LARGE: usize = 1_000_000;
+async fn a_large_object_is_sent_to_every_client_in_small_pieces_without_being_copied() {
+    const OBJECT_BYTES: usize = 1_000_000;
     let (_backend, api) = start().await;
     let mut object = config_map("large", &json!({}));
-    object["data"]["k"] = "x".repeat(LARGE).into();
+    object["data"]["k"] = "x".repeat(OBJECT_BYTES).into();
     assert_eq!(post(&api, CONFIG_MAPS, &object).await.code, 201);
     let mut pointers = Vec::new();
     for uri in [
@@ -442,11 +449,13 @@ async fn a_large_object_is_sent_to_all_in_small_pieces_and_without_a_copy() {
         let response = api.call(TestRequest::get().uri(&uri).to_request()).await;
         let mut body = response.unwrap().into_body();
         let (mut bytes, mut pointer) = (0, None);
-        while bytes < LARGE {
+        while bytes < OBJECT_BYTES {
             let piece = poll_fn(|cx| Pin::new(&mut body).poll_next(cx)).await;
             let piece = piece.unwrap().unwrap();
+            // 96 KiB is `PIECE_BYTES_MAX` in `src/http/text.rs`.
             assert!(piece.len() <= 96 << 10, "{} bytes for {uri}", piece.len());
             bytes += piece.len();
+            // A piece of exactly 64 KiB is a slice of the object's buffer.
             if piece.len() == 64 << 10 {
                 pointer.get_or_insert(piece.as_ptr());
             }

@@ -1,4 +1,4 @@
-//! Tests the API's server over in-memory streams: connections, request bodies, and how both end.
+//! Tests the API's server over in-memory streams: how it reads requests, and when it closes connections.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -49,7 +49,8 @@ async fn send(
         .expect("the server should answer in time")
 }
 
-async fn read(response: Response<Incoming>) -> (u16, Bytes) {
+/// Returns the status code and the complete body.
+async fn code_and_body(response: Response<Incoming>) -> (u16, Bytes) {
     let code = response.status().as_u16();
     (
         code,
@@ -66,16 +67,16 @@ async fn one_connection_serves_many_requests_failures_included() {
     let server = Server::start();
     let mut client = server.client().await;
     for _ in 0..3 {
-        let (code, body) = read(send(&mut client, request("GET", "/healthz", "")).await).await;
+        let (code, body) = code_and_body(send(&mut client, request("GET", "/healthz", "")).await).await;
         assert_eq!((code, &body[..]), (200, &b"ok"[..]));
         let (code, body) =
-            read(send(&mut client, request("POST", "/api/v1/frogs", "{}")).await).await;
+            code_and_body(send(&mut client, request("POST", "/api/v1/frogs", "{}")).await).await;
         assert_eq!((code, &json_of(&body)["kind"]), (404, &json!("Status")));
     }
 }
 
 #[actix_web::test]
-async fn a_request_to_upgrade_is_refused_at_once() {
+async fn an_upgrade_request_for_a_missing_pod_is_refused_at_once() {
     let server = Server::start();
     let path = "/api/v1/namespaces/default/pods/web/exec?command=ls";
     for (method, protocol) in [("GET", "websocket"), ("POST", "SPDY/3.1")] {
@@ -87,7 +88,7 @@ async fn a_request_to_upgrade_is_refused_at_once() {
         request
             .headers_mut()
             .insert("upgrade", protocol.parse().unwrap());
-        let (code, body) = read(send(&mut client, request).await).await;
+        let (code, body) = code_and_body(send(&mut client, request).await).await;
         assert_eq!((code, &json_of(&body)["kind"]), (404, &json!("Status")));
     }
 }
@@ -109,14 +110,14 @@ async fn a_request_that_offers_another_protocol_keeps_its_body() {
         "/api/v1/namespaces",
         json!({"metadata": {"name": "a"}}),
     );
-    let (code, _) = read(send(&mut server.client().await, create).await).await;
+    let (code, _) = code_and_body(send(&mut server.client().await, create).await).await;
     assert_eq!(code, 201);
     let path = "/api/v1/namespaces/a";
-    let dry = with_h2c_offer("DELETE", path, json!({"dryRun": ["All"]}));
-    let (code, _) = read(send(&mut server.client().await, dry).await).await;
+    let dry_run_delete = with_h2c_offer("DELETE", path, json!({"dryRun": ["All"]}));
+    let (code, _) = code_and_body(send(&mut server.client().await, dry_run_delete).await).await;
     assert_eq!(code, 200);
     let found = send(&mut server.client().await, request("GET", path, "")).await;
-    let (code, body) = read(found).await;
+    let (code, body) = code_and_body(found).await;
     assert_eq!(code, 200);
     assert!(json_of(&body)["metadata"]["deletionTimestamp"].is_null());
 }
@@ -126,16 +127,12 @@ async fn an_overlong_body_is_refused_with_a_message() {
     let server = Server::start();
     let mut client = server.client().await;
     let huge = request("POST", "/api/v1/namespaces", vec![b' '; 10_000_000]);
-    let (code, body) = read(send(&mut client, huge).await).await;
+    let (code, body) = code_and_body(send(&mut client, huge).await).await;
     assert_eq!(code, 413);
     assert_eq!(json_of(&body)["reason"], "RequestEntityTooLarge");
     let mut other = server.client().await;
-    assert_eq!(
-        read(send(&mut other, request("GET", "/healthz", "")).await)
-            .await
-            .0,
-        200
-    );
+    let response = send(&mut other, request("GET", "/healthz", "")).await;
+    assert_eq!(code_and_body(response).await.0, 200);
 }
 
 #[actix_web::test]
@@ -157,8 +154,8 @@ async fn bytes_other_than_http_are_refused() {
 }
 
 /// Number of open watches, according to the server's metrics.
-async fn open_watches(client: &mut SendRequest<Full<Bytes>>) -> u64 {
-    let (_, body) = read(send(client, request("GET", "/metrics", "")).await).await;
+async fn watch_count(client: &mut SendRequest<Full<Bytes>>) -> u64 {
+    let (_, body) = code_and_body(send(client, request("GET", "/metrics", "")).await).await;
     let text = String::from_utf8(body.to_vec()).unwrap();
     let mut lines = text
         .lines()
@@ -177,11 +174,11 @@ async fn an_idle_watch_ends_with_its_client() {
     assert_eq!(
         response.status(),
         200,
-        "the head comes before the first event"
+        "the response head should arrive before the first event"
     );
-    assert_eq!(open_watches(&mut observer).await, 1);
+    assert_eq!(watch_count(&mut observer).await, 1);
     drop((client, response));
-    let closed = async { while open_watches(&mut observer).await > 0 {} };
+    let closed = async { while watch_count(&mut observer).await > 0 {} };
     tokio::time::timeout(TIMEOUT, closed)
         .await
         .expect("the watch should end with its client");
@@ -196,14 +193,14 @@ async fn a_watch_ends_even_if_its_client_reads_nothing() {
         let annotations = json!({"a": "x".repeat(100_000)});
         let body = json!({"metadata": {"name": format!("n{n}"), "annotations": annotations}});
         let create = request("POST", "/api/v1/namespaces", body.to_string());
-        assert_eq!(read(send(&mut observer, create).await).await.0, 201);
+        assert_eq!(code_and_body(send(&mut observer, create).await).await.0, 201);
     }
     let mut stream = server.stream().await;
     let head = "GET /api/v1/namespaces?watch=true&timeoutSeconds=1 HTTP/1.1\r\nhost: test\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
-    let opened = async { while open_watches(&mut observer).await == 0 {} };
+    let opened = async { while watch_count(&mut observer).await == 0 {} };
     tokio::time::timeout(TIMEOUT, opened).await.unwrap();
-    let ended = async { while open_watches(&mut observer).await > 0 {} };
+    let ended = async { while watch_count(&mut observer).await > 0 {} };
     tokio::time::timeout(TIMEOUT, ended)
         .await
         .expect("the unread watch should end");
@@ -219,7 +216,7 @@ async fn events_arrive_as_they_happen() {
     for name in ["a", "b"] {
         let body = json!({"metadata": {"name": name}}).to_string();
         let (code, _) =
-            read(send(&mut writer, request("POST", "/api/v1/namespaces", body)).await).await;
+            code_and_body(send(&mut writer, request("POST", "/api/v1/namespaces", body)).await).await;
         assert_eq!(code, 201);
         let frame = tokio::time::timeout(TIMEOUT, events.frame())
             .await
@@ -247,7 +244,7 @@ async fn exchange(server: &Server, bytes: &[u8]) -> String {
 
 async fn assert_alive(server: &Server) {
     let healthy = send(&mut server.client().await, request("GET", "/healthz", "")).await;
-    assert_eq!(read(healthy).await.0, 200);
+    assert_eq!(code_and_body(healthy).await.0, 200);
 }
 
 /// A header with a name of 65,536 bytes once crashed the process.
@@ -284,19 +281,15 @@ async fn urls_are_bounded_before_they_are_parsed() {
     let server = Server::start();
     let mut client = server.client().await;
     let query = format!("/healthz?{}", "a".repeat(QUERY_BYTES_MAX));
-    assert_eq!(
-        read(send(&mut client, request("GET", &query, "")).await)
-            .await
-            .0,
-        200
-    );
+    let response = send(&mut client, request("GET", &query, "")).await;
+    assert_eq!(code_and_body(response).await.0, 200);
     for (bytes, expected) in [
         (PATH_BYTES_MAX, 404),
         (PATH_BYTES_MAX + 1, 400),
         (40_000, 400),
     ] {
         let path = "/a".repeat(bytes / 2) + &"/".repeat(bytes % 2);
-        let (code, body) = read(send(&mut client, request("GET", &path, "")).await).await;
+        let (code, body) = code_and_body(send(&mut client, request("GET", &path, "")).await).await;
         assert_eq!(code, expected);
         let message = json_of(&body)["message"].to_string();
         assert_eq!(
@@ -307,20 +300,22 @@ async fn urls_are_bounded_before_they_are_parsed() {
     }
 }
 
-/// 128 KB of requests behind a watch once took 30 MB of memory, and the server kept reading more.
+/// In an earlier version, 128 KB of requests that followed a watch on the same connection took 30 MB of memory, and the
+/// server kept reading more.
 #[actix_web::test]
 async fn requests_pipelined_after_a_watch_are_not_read() {
     let server = Server::start();
-    let mut stream = watch(&server, "", "").await;
-    let more = b"GET / HTTP/1.1\r\nhost:\r\n\r\n".repeat(100);
+    let mut stream = open_watch(&server, "", "").await;
+    let pipelined = b"GET / HTTP/1.1\r\nhost:\r\n\r\n".repeat(100);
     let mut sent_bytes = 0;
     let send_all = async {
         while sent_bytes < 1_000_000 {
-            sent_bytes += stream.write(&more).await.unwrap();
+            sent_bytes += stream.write(&pipelined).await.unwrap();
         }
     };
-    let stuck = tokio::time::timeout(Duration::from_millis(500), send_all).await;
-    assert!(stuck.is_err(), "the server read all pipelined requests");
+    let send_result = tokio::time::timeout(Duration::from_millis(500), send_all).await;
+    assert!(send_result.is_err(), "the server read all pipelined requests");
+    // The server reads at most 16 KiB at once, and then reads at most 1 KiB ahead.
     assert!(
         sent_bytes <= PIPE_BYTES + 17 * 1024,
         "{sent_bytes} bytes were read"
@@ -335,7 +330,7 @@ async fn other_tasks_run_between_the_requests_of_one_client() {
     let server = Server::start();
     let turns = Rc::new(Cell::new(0));
     let shared_turns = turns.clone();
-    let counter = actix_rt::spawn(async move {
+    let turn_counter = actix_rt::spawn(async move {
         loop {
             shared_turns.set(shared_turns.get() + 1);
             tokio::task::yield_now().await;
@@ -344,7 +339,7 @@ async fn other_tasks_run_between_the_requests_of_one_client() {
     let mut requests = "GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n".repeat(REQUESTS - 1);
     requests += "GET /healthz HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n";
     let answers = exchange(&server, requests.as_bytes()).await;
-    counter.abort();
+    turn_counter.abort();
     assert_eq!(answers.matches("HTTP/1.1 200 ").count(), REQUESTS);
     assert!(turns.get() > REQUESTS / 2, "{} turns", turns.get());
 }
@@ -382,7 +377,7 @@ async fn other_tasks_run_between_the_requests_of_many_clients() {
     }
     let turns = Rc::new(Cell::new(0));
     let shared_turns = turns.clone();
-    let counter = actix_rt::spawn(poll_fn::<(), _>(move |cx| {
+    let turn_counter = actix_rt::spawn(poll_fn::<(), _>(move |cx| {
         shared_turns.set(shared_turns.get() + 1);
         cx.waker().wake_by_ref();
         Poll::Pending
@@ -394,7 +389,7 @@ async fn other_tasks_run_between_the_requests_of_many_clients() {
     for stream in &mut streams {
         assert_answered(stream).await;
     }
-    counter.abort();
+    turn_counter.abort();
     assert!(turns.get() >= CLIENTS, "{} turns", turns.get());
 }
 
@@ -402,7 +397,7 @@ async fn other_tasks_run_between_the_requests_of_many_clients() {
 async fn idle_connections_do_not_block_new_clients() {
     let server = Server::start_with_limit(4);
     let mut streams = Vec::new();
-    for unfinished in [
+    for partial_request in [
         "",
         "GET /healthz",
         "GET /healthz HTTP/1.1\r\nhost: a\r\n\r\nGET /heal",
@@ -411,7 +406,7 @@ async fn idle_connections_do_not_block_new_clients() {
     .repeat(5)
     {
         let mut stream = server.stream().await;
-        stream.write_all(unfinished.as_bytes()).await.unwrap();
+        stream.write_all(partial_request.as_bytes()).await.unwrap();
         streams.push(stream);
         assert_alive(&server).await;
     }
@@ -421,8 +416,8 @@ async fn idle_connections_do_not_block_new_clients() {
     assert_eq!(ended.expect("the connection is closed").unwrap(), 0);
 }
 
-/// Opens a watch without events, and sends `trailing` after its request.
-async fn watch(server: &Server, headers: &str, trailing: &str) -> DuplexStream {
+/// Opens a watch that gets no events. The request has these additional `headers`, and `trailing` is sent after it.
+async fn open_watch(server: &Server, headers: &str, trailing: &str) -> DuplexStream {
     let mut stream = server.stream().await;
     let request = "GET /api/v1/namespaces?watch=true HTTP/1.1\r\nhost: a\r\n";
     let request = format!("{request}{headers}\r\n{trailing}");
@@ -450,10 +445,10 @@ async fn an_idle_watch_ends_with_its_client_despite_trailing_bytes() {
         ("", "GET /healthz HTTP/1.1\r\nhost: a\r\n\r\n"),
         ("content-length: 1\r\n", "xy"),
     ] {
-        let stream = watch(&server, headers, trailing).await;
-        assert_eq!(open_watches(&mut observer).await, 1);
+        let stream = open_watch(&server, headers, trailing).await;
+        assert_eq!(watch_count(&mut observer).await, 1);
         drop(stream);
-        let closed = async { while open_watches(&mut observer).await > 0 {} };
+        let closed = async { while watch_count(&mut observer).await > 0 {} };
         let closed = tokio::time::timeout(TIMEOUT, closed).await;
         assert!(closed.is_ok(), "{headers:?} {trailing:?}");
     }
@@ -463,20 +458,20 @@ async fn an_idle_watch_ends_with_its_client_despite_trailing_bytes() {
 #[actix_web::test]
 async fn watches_with_long_heads_leave_room_for_others() {
     let server = Server::start_with_limit(1_000);
-    let long = format!("a: {}\r\n", "b".repeat(HEAD_BYTES_MAX - 1_000));
+    let long_header = format!("a: {}\r\n", "b".repeat(HEAD_BYTES_MAX - 1_000));
     let mut watches = Vec::new();
     for _ in 0..800 {
-        watches.push(watch(&server, &long, "x").await);
+        watches.push(open_watch(&server, &long_header, "x").await);
     }
 }
 
-/// In an earlier version, each new connection evicted the previous connection before that had sent its request.
+/// In an earlier version, each new connection evicted the previous connection, which had not yet sent its request.
 #[actix_web::test]
 async fn clients_that_connect_at_once_to_a_full_server_are_all_answered() {
     let server = Server::start_with_limit(8);
     let mut watches = Vec::new();
     for _ in 0..8 {
-        watches.push(watch(&server, "", "").await);
+        watches.push(open_watch(&server, "", "").await);
     }
     let mut streams = Vec::new();
     for _ in 0..5 {
@@ -503,8 +498,9 @@ async fn a_client_gets_its_answer_although_its_body_is_not_read() {
     assert!(answer.contains("connection: close\r\n"), "{answer}");
 }
 
-/// Requests with and without bodies, and a text that each answer must contain, in this order.
-fn conversation() -> (String, Vec<String>) {
+/// Returns requests with and without bodies, and the words that the answers must contain, in order. The namespaces have
+/// invalid names, so each error message repeats a name. The answer to the last request has no word in the list.
+fn pipelined_requests() -> (String, Vec<String>) {
     let post = "POST /api/v1/namespaces HTTP/1.1\r\nhost: a\r\n";
     let body = |name: &str| format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
     let with_length = |name: &str| {
@@ -513,11 +509,11 @@ fn conversation() -> (String, Vec<String>) {
     };
     let in_chunks = |name: &str| {
         let body = body(name);
-        let (one, other) = body.split_at(9);
-        let (first, second) = (one.len(), other.len());
+        let (first, second) = body.split_at(9);
+        let (first_bytes, second_bytes) = (first.len(), second.len());
         format!(
             "{post}transfer-encoding: chunked\r\n\r\n\
-             {first:x}\r\n{one}\r\n{second:X};a=b\r\n{other}\r\n0\r\n\r\n"
+             {first_bytes:x}\r\n{first}\r\n{second_bytes:X};a=b\r\n{second}\r\n0\r\n\r\n"
         )
     };
     let (mut requests, mut words) = (Vec::new(), Vec::new());
@@ -539,15 +535,15 @@ proptest! {
 
     /// Requests are answered in their order, however the client's bytes are split.
     #[test]
-    fn split_requests_are_answered_in_order(pieces in prop::collection::vec(1_usize..400, 1..20)) {
-        let (requests, words) = conversation();
+    fn split_requests_are_answered_in_order(piece_sizes in prop::collection::vec(1_usize..400, 1..20)) {
+        let (requests, words) = pipelined_requests();
         let answers = actix_rt::System::new().block_on(async {
             let server = Server::start();
             let (mut read, mut write) = tokio::io::split(server.stream().await);
             let mut rest = requests.as_bytes();
             let send = async {
-                for piece in pieces.into_iter().cycle() {
-                    let (next, later) = rest.split_at(piece.min(rest.len()));
+                for size in piece_sizes.into_iter().cycle() {
+                    let (next, later) = rest.split_at(size.min(rest.len()));
                     write.write_all(next).await.unwrap();
                     tokio::task::yield_now().await;
                     rest = later;

@@ -18,10 +18,10 @@ fn service(name: &str, labels: &Value) -> Value {
 
 /// Uses every verb on a resource while a watch is open: create, get, list, watch, patch, update, delete and
 /// deletecollection. `change` is a merge patch.
-async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Value, change: Value) {
+async fn assert_every_verb_works(api: &impl Api, group: &str, plural: &str, object: Value, change: Value) {
     let discovery = get(api, group).await.json();
     let resources = discovery["resources"].as_array().unwrap();
-    let resource = resources.iter().find(|one| one["name"] == plural).unwrap();
+    let resource = resources.iter().find(|item| item["name"] == plural).unwrap();
     assert!(
         resource["verbs"].as_array().unwrap().len() >= 8,
         "{resource}"
@@ -57,9 +57,9 @@ async fn every_verb_works(api: &impl Api, group: &str, plural: &str, object: Val
     patch(api, &object_uri, MERGE, &labels).await;
     assert_eq!(watch.event().await, event("MODIFIED", &name));
     assert_eq!(names(&get(api, &uri).await.json()), [name.as_str()]);
-    let selected = format!("{uri}?labelSelector=one%3Dof-these");
+    let selector_uri = format!("{uri}?labelSelector=one%3Dof-these");
     assert_eq!(
-        send(api, TestRequest::delete().uri(&selected)).await.code,
+        send(api, TestRequest::delete().uri(&selector_uri)).await.code,
         200
     );
     assert_eq!(watch.event().await, event("DELETED", &name));
@@ -77,6 +77,7 @@ fn without_server_metadata(object: &Value) -> Value {
     object
 }
 
+/// Every verb works for EndpointSlices and for Endpoints.
 #[actix_web::test]
 async fn endpointslice_api_and_endpoints_lifecycle() {
     let (_backend, api) = start().await;
@@ -85,13 +86,14 @@ async fn endpointslice_api_and_endpoints_lifecycle() {
         "endpoints": [endpoint("10.42.0.1")]});
     let change = json!({"endpoints": [endpoint("10.42.0.2")]});
     let group = "/apis/discovery.k8s.io/v1";
-    every_verb_works(&api, group, "endpointslices", slice, change).await;
+    assert_every_verb_works(&api, group, "endpointslices", slice, change).await;
     let subsets = |address: &str, port: u16| json!([{"addresses": [{"ip": address}], "ports": [{"port": port}]}]);
     let endpoints = json!({"metadata": {"name": "e"}, "subsets": subsets("10.42.0.1", 80)});
     let change = json!({"subsets": subsets("10.42.0.2", 81)});
-    every_verb_works(&api, "/api/v1", "endpoints", endpoints, change).await;
+    assert_every_verb_works(&api, "/api/v1", "endpoints", endpoints, change).await;
 }
 
+/// Every verb works for IPAddresses and for ServiceCIDRs, and the status of a ServiceCIDR can be patched.
 #[actix_web::test]
 async fn ipaddress_api_and_servicecidr_api() {
     let (_backend, api) = start().await;
@@ -99,9 +101,9 @@ async fn ipaddress_api_and_servicecidr_api() {
     let parent = json!({"group": "", "resource": "services", "namespace": "default", "name": "x"});
     let address = json!({"metadata": {"name": "192.0.2.2"}, "spec": {"parentRef": parent}});
     let annotate = json!({"metadata": {"annotations": {"patched": "true"}}});
-    every_verb_works(&api, group, "ipaddresses", address, annotate.clone()).await;
+    assert_every_verb_works(&api, group, "ipaddresses", address, annotate.clone()).await;
     let range = json!({"metadata": {"name": "more"}, "spec": {"cidrs": ["10.44.0.0/24"]}});
-    every_verb_works(&api, group, "servicecidrs", range.clone(), annotate).await;
+    assert_every_verb_works(&api, group, "servicecidrs", range.clone(), annotate).await;
     let uri = format!("{group}/servicecidrs");
     post(&api, &uri, &range).await;
     let condition = json!({"type": "Ready", "status": "True", "reason": "r", "message": "m",
@@ -111,6 +113,7 @@ async fn ipaddress_api_and_servicecidr_api() {
     assert_eq!(written.json()["status"], status["status"]);
 }
 
+/// The status of a Service can be patched and updated, and a watch shows each change.
 #[actix_web::test]
 async fn service_status() {
     let (_backend, api) = start().await;
@@ -146,6 +149,7 @@ async fn service_status() {
     assert_eq!(get(&api, &uri).await.json(), change_event["object"]);
 }
 
+/// One request lists the Services of all namespaces.
 #[actix_web::test]
 async fn service_list_all_namespaces() {
     let (_backend, api) = start().await;
@@ -163,12 +167,13 @@ async fn service_list_all_namespaces() {
     let all = get(&api, "/api/v1/services").await.json();
     let all = all["items"].as_array().unwrap().iter();
     let namespaces: Vec<_> = all
-        .map(|one| one["metadata"]["namespace"].clone())
+        .map(|item| item["metadata"]["namespace"].clone())
         .collect();
     assert_eq!(namespaces, ["default", "other"]);
 }
 
-/// Creates a Service with one type and changes it to another. Returns the Service before and after the change.
+/// Creates a Service with one type and changes it to another. `from` and `to` are merge patches of the spec. Returns
+/// the spec before and after the change.
 async fn change_type(from: Value, to: Value) -> [Value; 2] {
     let (_backend, api) = start().await;
     let mut object = service("web", &json!({}));
@@ -191,11 +196,12 @@ async fn change_type(from: Value, to: Value) -> [Value; 2] {
     [before.json()["spec"].clone(), after]
 }
 
+/// A Service whose type changes to `ExternalName` loses its cluster IP and its node port.
 #[actix_web::test]
 async fn service_clusterip_to_externalname_and_service_nodeport_to_externalname() {
     for from in ["ClusterIP", "NodePort"] {
-        let name = json!({"type": "ExternalName", "externalName": "db.example", "clusterIP": null, "clusterIPs": null});
-        let [before, after] = change_type(json!({"type": from}), name).await;
+        let external_name = json!({"type": "ExternalName", "externalName": "db.example", "clusterIP": null, "clusterIPs": null});
+        let [before, after] = change_type(json!({"type": from}), external_name).await;
         assert!(
             before["clusterIP"].is_string() && after["clusterIP"].is_null(),
             "{after}"
@@ -205,11 +211,12 @@ async fn service_clusterip_to_externalname_and_service_nodeport_to_externalname(
     }
 }
 
+/// An `ExternalName` Service whose type changes gets a cluster IP, and a node port if the new type needs one.
 #[actix_web::test]
 async fn service_externalname_to_clusterip_and_service_externalname_to_nodeport() {
     for to in ["ClusterIP", "NodePort"] {
-        let name = json!({"type": "ExternalName", "externalName": "db.example"});
-        let [before, after] = change_type(name, json!({"type": to, "externalName": null})).await;
+        let external_name = json!({"type": "ExternalName", "externalName": "db.example"});
+        let [before, after] = change_type(external_name, json!({"type": to, "externalName": null})).await;
         assert!(
             before["clusterIP"].is_null() && after["clusterIP"].is_string(),
             "{after}"
@@ -222,6 +229,7 @@ async fn service_externalname_to_clusterip_and_service_externalname_to_nodeport(
     }
 }
 
+/// Deleting Services by label removes only the matching Services, and releases their cluster IPs.
 #[actix_web::test]
 async fn service_delete_many() {
     let (_backend, api) = start().await;
@@ -229,9 +237,9 @@ async fn service_delete_many() {
         let created = post(&api, SERVICES, &service(name, &json!({"group": group}))).await;
         assert_eq!(created.code, 201, "{}", created.text());
     }
-    let selected = format!("{SERVICES}?labelSelector=group%3Dx");
+    let selector_uri = format!("{SERVICES}?labelSelector=group%3Dx");
     assert_eq!(
-        send(&api, TestRequest::delete().uri(&selected)).await.code,
+        send(&api, TestRequest::delete().uri(&selector_uri)).await.code,
         200
     );
     let all = get(&api, "/api/v1/services").await.json();
@@ -243,8 +251,9 @@ async fn service_delete_many() {
     );
 }
 
-/// Creates a running pod `p` with a named port, and a Service `web` that selects it.
-async fn create_backend(api: &impl Api) {
+/// Creates a pod `p` with a named port, a Service `web`, and an EndpointSlice that links the Service to the pod. In the
+/// test backend, the pod's ports echo each request.
+async fn create_pod_and_service(api: &impl Api) {
     let ports = json!([{"name": "http", "containerPort": 8080}]);
     let spec =
         json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i", "ports": ports}]});
@@ -268,10 +277,11 @@ async fn create_backend(api: &impl Api) {
     }
 }
 
+/// The `proxy` subresource forwards each method and path unchanged. It redirects a GET or HEAD that has no path.
 #[actix_web::test]
 async fn proxy_methods_and_proxy_methods_path() {
     let (_backend, api) = start().await;
-    create_backend(&api).await;
+    create_pod_and_service(&api).await;
     for name in ["pods/p", "services/web:a"] {
         let uri = format!("/api/v1/namespaces/default/{name}/proxy");
         for method in ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"] {
@@ -309,10 +319,11 @@ async fn proxy_methods_and_proxy_methods_path() {
     }
 }
 
+/// The target of the `proxy` subresource is `[scheme:]name[:port]`, where the port is a name or a number.
 #[actix_web::test]
 async fn proxy_ports_schemes() {
     let (_backend, api) = start().await;
-    create_backend(&api).await;
+    create_pod_and_service(&api).await;
     for (name, port) in [
         ("pods/p", "8080"),
         ("pods/p:http", "8080"),
@@ -324,7 +335,7 @@ async fn proxy_ports_schemes() {
         let uri = format!("/api/v1/namespaces/default/{name}/proxy");
         let answer = get(&api, &format!("{uri}/")).await;
         let page = format!("p:{port} GET / <a href=\"{uri}/next\">");
-        assert_eq!(answer.text(), page, "links lead through the proxy, too");
+        assert_eq!(answer.text(), page, "the link should point to the proxy");
     }
     for (name, code, reason) in [
         ("pods/q", 404, "NotFound"),
@@ -341,10 +352,10 @@ async fn proxy_ports_schemes() {
 }
 
 #[actix_web::test]
-async fn kubectl_makes_and_shows_services() {
+async fn kubectl_creates_and_shows_services() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
-        for (command, row) in [
+        for (command, expected_cells) in [
             (
                 "clusterip a --tcp=80:8080",
                 ["ClusterIP", "<none>", "80/TCP"],
@@ -368,7 +379,7 @@ async fn kubectl_makes_and_shows_services() {
                 .prints("created");
             let name = command.split(' ').nth(1).unwrap();
             let table = kubectl.run(&format!("get svc {name}")).await.succeeds();
-            assert!(row.iter().all(|cell| table.contains(cell)), "{table}");
+            assert!(expected_cells.iter().all(|cell| table.contains(cell)), "{table}");
         }
         let err = kubectl
             .run("create service nodeport e --tcp=80 --node-port=30080")

@@ -85,9 +85,9 @@ async fn a_config_map_is_created_changed_and_deleted() {
             ("strategic", r#"{"data":{"s":"2"}}"#),
             ("json", r#"[{"op":"add","path":"/data/j","value":"3"}]"#),
         ] {
-            let kind = format!("--type={patch_type}");
+            let type_flag = format!("--type={patch_type}");
             kubectl
-                .pipe(&["patch", "cm", "a", &kind, "-p", patch], "")
+                .pipe(&["patch", "cm", "a", &type_flag, "-p", patch], "")
                 .await
                 .prints("patched");
         }
@@ -105,6 +105,7 @@ async fn a_config_map_is_created_changed_and_deleted() {
             .pipe(&["replace", "-f", "-"], &object.to_string())
             .await
             .prints("replaced");
+        // The object still has its old `resourceVersion`, so the second replacement conflicts.
         object["data"] = json!({"k": "late"});
         let err = kubectl
             .pipe(&["replace", "-f", "-"], &object.to_string())
@@ -146,9 +147,9 @@ async fn manifests_are_applied_diffed_and_checked() {
                 .succeeds(),
             ""
         );
-        let dry = ["apply", "--dry-run=server", "-f", "-"];
+        let dry_run = ["apply", "--dry-run=server", "-f", "-"];
         kubectl
-            .pipe(&dry, &deployment("i:2").to_string())
+            .pipe(&dry_run, &deployment("i:2").to_string())
             .await
             .prints("(server dry run)");
         kubectl.apply(&deployment("i:2")).await.prints("configured");
@@ -156,14 +157,14 @@ async fn manifests_are_applied_diffed_and_checked() {
             &kubectl.get("deploy web").await["spec"]["template"]["spec"]["containers"][0]["image"];
         assert_eq!(image, "i:2");
 
-        let mut unknown = deployment("i:2");
-        unknown["spec"]["replics"] = 3.into();
-        let err = kubectl.apply(&unknown).await.fails();
+        let mut with_unknown_field = deployment("i:2");
+        with_unknown_field["spec"]["replics"] = 3.into();
+        let err = kubectl.apply(&with_unknown_field).await.fails();
         assert!(err.contains(r#"unknown field "spec.replics""#), "{err}");
-        let mut wrong = deployment("i:2");
-        wrong["metadata"]["name"] = "other".into();
-        wrong["spec"]["replicas"] = "three".into();
-        let err = kubectl.apply(&wrong).await.fails();
+        let mut with_wrong_type = deployment("i:2");
+        with_wrong_type["metadata"]["name"] = "other".into();
+        with_wrong_type["spec"]["replicas"] = "three".into();
+        let err = kubectl.apply(&with_wrong_type).await.fails();
         assert!(err.contains("replicas"), "{err}");
         let list = json!({"apiVersion": "v1", "kind": "List", "items": [deployment("i:3"),
             {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c", "namespace": "default"}}]});
@@ -200,7 +201,7 @@ async fn a_deployment_is_scaled() {
 }
 
 #[actix_web::test]
-async fn a_deployment_is_changed_and_the_change_undone() {
+async fn a_change_of_a_deployment_is_rolled_back() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         kubectl
@@ -299,7 +300,7 @@ fn running_status() -> Value {
 }
 
 /// Binds a pod to node `n1`, as the scheduler would.
-async fn bind(kubectl: &Kubectl, pod: &str) {
+async fn bind_to_node(kubectl: &Kubectl, pod: &str) {
     let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": pod},
         "target": {"kind": "Node", "name": "n1"}});
     std::fs::write(kubectl.file("binding"), binding.to_string()).unwrap();
@@ -311,7 +312,7 @@ async fn bind(kubectl: &Kubectl, pod: &str) {
 }
 
 #[actix_web::test]
-async fn a_pod_is_watched_described_and_its_log_read() {
+async fn a_pod_is_watched_and_described_and_its_log_is_read() {
     for program in programs() {
         let kubectl = Kubectl::new(&program).await;
         let mut list_watch = kubectl.start("get pods -w");
@@ -322,7 +323,7 @@ async fn a_pod_is_watched_described_and_its_log_read() {
         list_watch.await_line("Pending").await;
         let mut pod_watch = kubectl.start("get pod web -w");
         pod_watch.await_line("Pending").await;
-        bind(&kubectl, "web").await;
+        bind_to_node(&kubectl, "web").await;
         let err = kubectl.run("logs web").await.fails();
         assert!(err.contains("web"), "{err}");
         kubectl.set_status("pod web", &running_status()).await;
@@ -351,18 +352,18 @@ async fn a_pod_is_watched_described_and_its_log_read() {
             "second\n"
         );
 
-        let mut deleting = kubectl.start("delete pod web");
-        deleting.await_line("deleted").await;
+        let mut delete_command = kubectl.start("delete pod web");
+        delete_command.await_line("deleted").await;
         kubectl.run("get pods").await.prints("Terminating");
-        remove(&kubectl, "web").await;
-        deleting.await_success().await;
+        remove_pod(&kubectl, "web").await;
+        delete_command.await_success().await;
         let err = kubectl.run("get pod web").await.fails();
         assert!(err.contains(r#"pods "web" not found"#), "{err}");
     }
 }
 
 /// Removes a pod, as its node would after its containers have ended.
-async fn remove(kubectl: &Kubectl, pod: &str) {
+async fn remove_pod(kubectl: &Kubectl, pod: &str) {
     let delete = format!("delete pod {pod} --grace-period=0 --force");
     kubectl.run(&delete).await.prints("deleted");
 }
@@ -386,15 +387,15 @@ async fn a_node_is_cordoned_tainted_and_drained() {
             .await
             .prints("a=b:NoSchedule");
         kubectl.run("run web --image=i:1").await.succeeds();
-        bind(&kubectl, "web").await;
+        bind_to_node(&kubectl, "web").await;
         kubectl.set_status("pod web", &running_status()).await;
-        let mut draining = kubectl.start("drain n1 --force");
-        draining.await_line("evicting pod default/web").await;
-        // A real node ends the pod only after the eviction, so wait until the pod is marked as deleted.
-        let uri = "get --raw /api/v1/namespaces/default/pods/web";
+        let mut drain_command = kubectl.start("drain n1 --force");
+        drain_command.await_line("evicting pod default/web").await;
+        // A real node would remove the pod only after the eviction, so wait until the pod is marked as deleted.
+        let get_pod = "get --raw /api/v1/namespaces/default/pods/web";
         let evicted = async {
             while !kubectl
-                .run(uri)
+                .run(get_pod)
                 .await
                 .succeeds()
                 .contains("deletionTimestamp")
@@ -404,9 +405,9 @@ async fn a_node_is_cordoned_tainted_and_drained() {
         tokio::time::timeout(timeout, evicted)
             .await
             .expect("the pod should be evicted in time");
-        remove(&kubectl, "web").await;
-        draining.await_line("node/n1 drained").await;
-        draining.await_success().await;
+        remove_pod(&kubectl, "web").await;
+        drain_command.await_line("node/n1 drained").await;
+        drain_command.await_success().await;
         kubectl.run("get nodes").await.prints("SchedulingDisabled");
         kubectl.run("uncordon n1").await.prints("uncordoned");
     }
@@ -470,11 +471,11 @@ async fn unsupported_resources_are_named_and_ignored_fields_give_warnings() {
             "Warning: spec.containers[0].lifecycle.stopSignal: not served by Kagero yet; ignored";
         assert!(applied.err.contains(warning), "{applied:#?}");
         applied.prints("pod/p created");
-        bind(&kubectl, "p").await;
+        bind_to_node(&kubectl, "p").await;
         kubectl.set_status("pod p", &running_status()).await;
         kubectl.apply(&deployment("a")).await.succeeds();
-        let frogs = "get --raw /api/v1/namespaces/default/pods/p/frogs";
-        let err = kubectl.run(frogs).await.fails();
+        let get_unknown_subresource = "get --raw /api/v1/namespaces/default/pods/p/frogs";
+        let err = kubectl.run(get_unknown_subresource).await.fails();
         assert!(
             err.contains("Kagero does not serve pods/frogs (yet)"),
             "{err}"
@@ -497,6 +498,7 @@ async fn storage_is_shown_as_kubernetes_shows_it() {
             .prints("storageclass.storage.k8s.io/local-path created");
         let table = kubectl.run("get sc").await.succeeds();
         let words: Vec<&str> = table.split_whitespace().collect();
+        // The first six words are the table's header.
         assert_eq!(
             words[6..12],
             [

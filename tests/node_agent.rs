@@ -29,7 +29,7 @@ use kagero::env::probe::NetworkProber;
 use kagero::env::process::ProcessRuntime;
 use kagero::env::tcp::Tcp;
 
-use common::Home;
+use common::RuntimeDir;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -162,7 +162,7 @@ fn deleted(mut pod: Value) -> Value {
 
 #[actix_web::test]
 async fn a_pod_runs_serves_logs_and_is_deleted() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let pod = pod("lives", "echo hello; exec sleep 1000");
     let early = node.assign(1, false, std::slice::from_ref(&pod)).await;
@@ -217,7 +217,7 @@ async fn a_pod_runs_serves_logs_and_is_deleted() {
 
 #[actix_web::test]
 async fn a_crash_is_noticed_and_counted() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let pod = pod("crashes", "exit 3");
     node.assign(1, true, std::slice::from_ref(&pod))
@@ -236,7 +236,7 @@ async fn a_crash_is_noticed_and_counted() {
 
 #[actix_web::test]
 async fn a_new_agent_adopts_running_pods_and_obeys_only_the_newest_leader() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let pod = pod("adopted", "exec sleep 1000");
     let mut first = start(dir.path());
     first

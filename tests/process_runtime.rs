@@ -17,7 +17,7 @@ use kagero::env::process::ProcessRuntime;
 use kagero::env::runtime::{ContainerRuntime, LogQuery, StartError};
 use rustix::process::{Pid, Signal, kill_process};
 
-use common::Home;
+use common::RuntimeDir;
 use pods::{TIMEOUT, await_text, container, log, mount, pod, sandbox, wait_for_exit};
 
 fn runtime(dir: &Path) -> ProcessRuntime {
@@ -45,7 +45,7 @@ async fn wait_until_gone(pid: &str) {
 
 #[actix_web::test]
 async fn background_processes_end_with_their_container() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
     let spec = container("left", "left.0", "sleep 3600 & echo $!; exit 4");
     let id = runtime.start_container(&spec).await.unwrap().id;
@@ -56,7 +56,7 @@ async fn background_processes_end_with_their_container() {
 
 #[actix_web::test]
 async fn an_endless_log_takes_little_memory() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
     // The pauses limit the output between two checks of the log's size, which otherwise depends on the machine's speed.
     let script = "i=0; while [ $i -lt 200 ]; do head -c 1000000 /dev/zero | tr '\\0' x; echo; \
@@ -82,7 +82,7 @@ async fn an_endless_log_takes_little_memory() {
 
 #[actix_web::test]
 async fn a_stop_also_ends_processes_that_outlive_the_first_one() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
     let script = "(trap '' TERM; sleep 3600) & echo $!; trap 'exit 0' TERM; echo ready; wait";
     let spec = container("outlive", "outlive.0", script);
@@ -97,7 +97,7 @@ async fn a_stop_also_ends_processes_that_outlive_the_first_one() {
 /// Only root may start a process as another user; without root this test expects the kernel's refusal.
 #[actix_web::test]
 async fn another_user_can_access_only_its_own_files() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     // Give the directory the same access as `/run`; it was created for the current user only.
     let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(dir.path(), permissions).unwrap();
@@ -144,7 +144,7 @@ async fn a_termination_message_behind_a_link_or_a_fifo_is_ignored() {
         (link_outside.as_str(), ""),
     ];
     for (script, message) in scripts {
-        let dir = Home::new();
+        let dir = RuntimeDir::new();
         let runtime = runtime(dir.path());
         let sandbox_id = runtime.start_sandbox(&sandbox("u1")).await.unwrap().id;
         let script = format!("cd $CONTAINER_SANDBOX_MOUNT_POINT && {script} && exit 3");
@@ -167,7 +167,7 @@ async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
         (link_outside.as_str(), ""),
     ];
     for (script, message) in scripts {
-        let dir = Home::new();
+        let dir = RuntimeDir::new();
         let runtime = runtime(dir.path());
         let volume = Volume {
             name: "v".to_owned(),
@@ -188,7 +188,7 @@ async fn a_termination_message_in_a_volume_is_read_but_no_file_of_the_host() {
 
 #[actix_web::test]
 async fn a_process_survives_its_keeper_and_the_next_keeper_ends_with_its_last_process() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let runtime = runtime(dir.path());
     let start = async |uid: &str| {
         let spec = container(uid, "any.0", "echo $PPID; exec sleep 3600");

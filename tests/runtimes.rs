@@ -24,33 +24,33 @@ use kagero::agent::{
 use kagero::env::runtime::{ContainerRuntime, LogError, LogQuery, SandboxError, StartError};
 use tokio::time::Instant;
 
-use node::{Kind, Node};
+use node::{RuntimeKind, Node};
 use pods::{TIMEOUT, await_text, find_container, log, log_bytes, mount, pod, wait_for_exit};
 
 /// Generates a test for each check and each runtime, e.g. `a_container_ends_with_its_exit_code::docker`.
 macro_rules! with_each_runtime {
     ($($check:ident)*) => {$(
         mod $check {
-            use crate::node::{Kind, on_new_node};
+            use crate::node::{RuntimeKind, on_new_node};
 
             #[actix::test]
             async fn process() {
-                on_new_node(Kind::Process, super::$check).await;
+                on_new_node(RuntimeKind::Process, super::$check).await;
             }
 
             #[actix::test]
             async fn docker() {
-                on_new_node(Kind::Docker, super::$check).await;
+                on_new_node(RuntimeKind::Docker, super::$check).await;
             }
 
             #[actix::test]
             async fn docker_bridge() {
-                on_new_node(Kind::DockerBridge, super::$check).await;
+                on_new_node(RuntimeKind::DockerBridge, super::$check).await;
             }
 
             #[actix::test]
             async fn kagero() {
-                on_new_node(Kind::Kagero, super::$check).await;
+                on_new_node(RuntimeKind::Kagero, super::$check).await;
             }
         }
     )*};
@@ -89,10 +89,10 @@ with_each_runtime! {
 
 #[actix::test]
 async fn ordinary_pods_run_with_another_oci_runtime() {
-    node::on_new_node(Kind::Runc, a_container_ends_with_its_exit_code).await;
-    node::on_new_node(Kind::Runc, volumes_have_their_files_and_are_shared).await;
-    node::on_new_node(Kind::Runc, a_pod_has_its_own_name_address_and_host_ports).await;
-    node::on_new_node(Kind::Runc, a_new_agent_finds_what_an_earlier_one_started).await;
+    node::on_new_node(RuntimeKind::Runc, a_container_ends_with_its_exit_code).await;
+    node::on_new_node(RuntimeKind::Runc, volumes_have_their_files_and_are_shared).await;
+    node::on_new_node(RuntimeKind::Runc, a_pod_has_its_own_name_address_and_host_ports).await;
+    node::on_new_node(RuntimeKind::Runc, a_new_agent_finds_what_an_earlier_one_started).await;
 }
 
 /// Starts the pod's sandbox. Returns a container for it that runs a shell script.
@@ -164,7 +164,7 @@ async fn a_command_gets_its_environment_directory_and_arguments(
 async fn a_missing_working_directory_is_created(runtime: &dyn ContainerRuntime, node: &Node) {
     let mut spec = in_pod(runtime, node, "pwd").await;
     spec.working_dir = Some("/made/for/it".to_owned());
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         let expected = "workingDir /made/for/it is no directory of this host, and the process runtime creates none";
         assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
@@ -257,7 +257,7 @@ async fn a_pod_shares_the_namespaces_it_asks_for(runtime: &dyn ContainerRuntime,
     let (ipc, name) = printed.split_once('\n').unwrap();
     let host_ipc_namespace = std::fs::read_link("/proc/self/ns/ipc").unwrap();
     assert_eq!(ipc, host_ipc_namespace.to_str().unwrap());
-    if node.kind != Kind::Process {
+    if node.kind != RuntimeKind::Process {
         assert_eq!(name, "hosty.db.shop.svc\n");
     }
 }
@@ -391,7 +391,7 @@ async fn a_read_only_mount_cannot_be_written(runtime: &dyn ContainerRuntime, nod
     };
     mount.read_only = true;
     spec.mounts.push(mount);
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         let expected = format!(
             "the process runtime cannot mount the host's {path} read-only; leave readOnly away if the pod may write there"
         );
@@ -416,7 +416,7 @@ async fn a_group_member_writes_to_a_volume(runtime: &dyn ContainerRuntime, node:
     spec.mounts.push(mount("v", "/v", ""));
     spec.user = Some("1000:1000".to_owned());
     spec.groups = vec![2_000];
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         let expected = "the process runtime cannot add a user to group 2000 (fsGroup, supplementalGroups); set it as runAsGroup";
         assert_eq!(start_error(runtime, &spec).await, expected);
     } else {
@@ -464,7 +464,7 @@ async fn a_pod_has_its_own_name_address_and_host_ports(
     let mut other = sandbox_spec.clone();
     other.pod.uid.push('2');
     let second = runtime.start_sandbox(&other).await;
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         // This runtime's pods use the host's network, where each process can bind any port.
         assert!(
             first.ips.is_empty() && second.is_ok(),

@@ -6,7 +6,7 @@
 
 mod churn;
 
-use churn::{Churn, POPULATION, resident_bytes};
+use churn::{Churn, PERMANENT_OBJECTS, resident_bytes};
 use kagero::store::{HISTORY_BYTES_MAX, HISTORY_EVENTS_MAX, OUTCOMES_REMEMBERED_MAX};
 
 /// Number of put-and-delete cycles between the measurements.
@@ -25,7 +25,7 @@ fn a_million_cycles_end_with_the_memory_they_began_with() {
     let view = churn.store.view();
     assert_eq!(
         (view.len() as u64, view.value_bytes()),
-        (POPULATION, value_bytes)
+        (PERMANENT_OBJECTS, value_bytes)
     );
     let usage = churn.store.usage();
     assert!(usage.history_events <= HISTORY_EVENTS_MAX);

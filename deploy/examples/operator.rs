@@ -18,7 +18,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-const OPERATOR: &str = "site-operator";
+/// The operator's name as a field manager, for server-side apply.
+const FIELD_MANAGER: &str = "site-operator";
 
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
 #[kube(group = "example.com", version = "v1", kind = "Site")]
@@ -32,6 +33,7 @@ struct SiteStatus {
     ready: i32,
 }
 
+/// Applies the Site's Deployment, and copies the number of ready replicas into the Site's status.
 async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error> {
     let (name, namespace) = (site.name_any(), site.namespace().unwrap_or_default());
     let container = json!({"name": "web", "image": "kagero.dev/web:built-in", "env": [{"name": "PORT", "value": "0"}]});
@@ -42,8 +44,8 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
                  "template": {"metadata": {"labels": {"site": name}}, "spec": {"containers": [container]}}},
     }));
     let deployments: Api<Deployment> = Api::namespaced(client.as_ref().clone(), &namespace);
-    let apply = PatchParams::apply(OPERATOR).force();
-    let deployment_status = deployments.patch(&name, &apply, &desired).await?.status;
+    let apply_params = PatchParams::apply(FIELD_MANAGER).force();
+    let deployment_status = deployments.patch(&name, &apply_params, &desired).await?.status;
     let ready = deployment_status
         .unwrap_or_default()
         .ready_replicas
@@ -52,16 +54,16 @@ async fn reconcile(site: Arc<Site>, client: Arc<Client>) -> Result<Action, Error
     let (merge, status) = (PatchParams::default(), json!({"status": {"ready": ready}}));
     let status = Patch::Merge(status);
     sites.patch_status(&name, &merge, &status).await?;
-    Ok(Action::await_change()) // until the Site or its Deployment changes
+    Ok(Action::await_change()) // Reconcile again only when the Site or its Deployment changes.
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let client = Client::try_default().await?;
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
-    let (name, apply) = (Site::crd_name(), PatchParams::apply(OPERATOR).force());
+    let (name, apply_params) = (Site::crd_name(), PatchParams::apply(FIELD_MANAGER).force());
     let definition = Patch::Apply(Site::crd());
-    definitions.patch(name, &apply, &definition).await?;
+    definitions.patch(name, &apply_params, &definition).await?;
     let sites: Api<Site> = Api::all(client.clone());
     let deployments: Api<Deployment> = Api::all(client.clone());
     let on_error = |_, error: &Error, _| {
@@ -69,7 +71,8 @@ async fn main() -> Result<(), Error> {
         Action::requeue(Duration::from_secs(1))
     };
     let operator = Controller::new(sites, Config::default()).owns(deployments, Config::default());
-    let running = operator.run(reconcile, on_error, client.into());
-    running.for_each(|_| async {}).await;
+    let reconciliations = operator.run(reconcile, on_error, client.into());
+    // The controller runs only while its stream of results is polled.
+    reconciliations.for_each(|_| async {}).await;
     Ok(())
 }

@@ -10,7 +10,7 @@ use kagero::store::Revision;
 
 use crate::history::applied::Content;
 
-/// Position of an event in the order in which things happened; no two events share one.
+/// A logical timestamp. Moments are numbered in the order in which things happened, and each number is used once.
 pub type Moment = u64;
 
 /// A client's request.
@@ -31,7 +31,7 @@ pub enum Request {
     /// A merge patch that sets one key of `data`.
     Patch {
         /// The key.
-        member: String,
+        key: String,
         /// The new value.
         value: String,
         /// `metadata.resourceVersion` of the object that it changes, if the patch names one.
@@ -82,9 +82,9 @@ pub struct Operation {
     pub node: String,
     /// Name of the object; empty if the request concerns many.
     pub name: String,
-    /// Just before the request was sent.
+    /// The moment just before the request was sent.
     pub called: Moment,
-    /// After the answer was read, or the client gave up.
+    /// The moment after the answer was read, or the client gave up.
     pub returned: Moment,
     /// The request.
     pub request: Request,
@@ -94,7 +94,7 @@ pub struct Operation {
 
 /// One event of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Line {
+pub enum WatchEvent {
     /// ADDED: the object's name, revision and content.
     Added(String, Revision, Content),
     /// MODIFIED: the object's name, revision and content.
@@ -109,31 +109,32 @@ pub enum Line {
 
 /// The part of a watch that came over one connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leg {
+pub struct Connection {
     /// The node that was asked.
     pub node: String,
-    /// The revision after which this leg began; `None` if the watcher asked for the initial objects.
+    /// The revision after which this connection began; `None` if the watcher asked for the initial objects.
     pub after: Option<Revision>,
     /// The events that it received.
-    pub lines: Vec<Line>,
-    /// Set if the server refused with 410 Gone: its history begins after this revision (0 if it named none).
-    pub gone: Option<Revision>,
+    pub events: Vec<WatchEvent>,
+    /// Set if the server refused with 410 Gone. The server's history begins after this revision. The value is 0 if the
+    /// response named no revision.
+    pub compacted_up_to: Option<Revision>,
 }
 
-/// A watch over several connections: it begins with a list, and each leg continues where the one before ended.
+/// A watch over several connections: each connection continues where the previous one ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Chain {
+pub struct Watch {
     /// Number of the watcher.
     pub watcher: usize,
     /// The label by which it selects objects, if it does.
     pub selector: Option<(String, String)>,
     /// Its connections, in order.
-    pub legs: Vec<Leg>,
+    pub connections: Vec<Connection>,
 }
 
 /// The progress of a watcher.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct WatcherPosition {
     /// The label by which it selects objects, if it does.
     pub selector: Option<(String, String)>,
     /// The watcher has received all changes up to this revision.
@@ -143,19 +144,19 @@ pub struct Position {
 /// Everything that the clients of one run recorded.
 #[derive(Debug, Default)]
 pub struct History {
-    moments: Moment,
+    last_moment: Moment,
     /// Requests in the order of their answers.
     pub operations: Vec<Operation>,
     /// Watches that have ended, with the run or with a 410.
-    pub chains: Vec<Chain>,
-    /// The progress of each watcher.
-    pub positions: BTreeMap<usize, Position>,
+    pub watches: Vec<Watch>,
+    /// The progress of each watcher, by its number.
+    pub positions: BTreeMap<usize, WatcherPosition>,
 }
 
 impl History {
     /// Returns the next moment.
-    pub fn moment(&mut self) -> Moment {
-        self.moments += 1;
-        self.moments
+    pub fn next_moment(&mut self) -> Moment {
+        self.last_moment += 1;
+        self.last_moment
     }
 }

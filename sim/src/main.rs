@@ -11,7 +11,8 @@ use commands::{bench_core, core, list, measure, repeat, run};
 use sim::chaos::ChaosArgs;
 use sim::mutants::MutantsArgs;
 
-/// About a tenth of a run's CPU time is allocation; mimalloc halves that.
+/// With the default allocator, allocation takes about a tenth of a run's CPU time. With mimalloc, it takes half as
+/// long.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -44,13 +45,13 @@ struct Cli {
 enum Command {
     /// Run scenarios with many seeds; a failure prints the one command that repeats it.
     #[command(after_help = EXAMPLES)]
-    Run(run::Run),
+    Run(run::RunArgs),
     /// List the scenarios.
     List,
     /// Run each seed in two processes and compare the traces byte for byte.
-    Repeat(repeat::Repeat),
+    Repeat(repeat::RepeatArgs),
     /// Measure how long clusters take to recover from faults: median, 99th percentile and maximum over many seeds.
-    Measure(measure::Measure),
+    Measure(measure::MeasureArgs),
     Core(core::CoreArgs),
     BenchCore(bench_core::BenchArgs),
     Mutants(MutantsArgs),
@@ -60,20 +61,20 @@ enum Command {
 fn main() -> Result<ExitCode> {
     let has_passed = match Cli::parse().command {
         Command::List => list()?,
-        Command::Run(run) => {
-            if let Err(problem) = run.check() {
+        Command::Run(args) => {
+            if let Err(problem) = args.check() {
                 Cli::command()
                     .error(ErrorKind::ValueValidation, problem)
                     .exit();
             }
-            run::run(&run)?
+            run::run(&args)?
         }
-        Command::Repeat(repeat) => repeat::repeat(&repeat)?,
-        Command::Measure(measure) => measure::measure(&measure)?,
-        Command::Core(core) => core::run(&core)?,
-        Command::Mutants(mutants) => sim::mutants::run(&mutants)?,
-        Command::Chaos(chaos) => sim::chaos::run(&chaos)?,
-        Command::BenchCore(bench) => bench_core::run(&bench)?,
+        Command::Repeat(args) => repeat::repeat(&args)?,
+        Command::Measure(args) => measure::measure(&args)?,
+        Command::Core(args) => core::run(&args)?,
+        Command::Mutants(args) => sim::mutants::run(&args)?,
+        Command::Chaos(args) => sim::chaos::run(&args)?,
+        Command::BenchCore(args) => bench_core::run(&args)?,
     };
     Ok(if has_passed {
         ExitCode::SUCCESS

@@ -1,8 +1,8 @@
-//! [`World`]: the state that scenarios, clients and checkers share in one run: the machines, the nodes' published
-//! state, the histories and the counters.
+//! [`World`]: the state that scenarios, clients and checkers share in one run. It holds the machines, the state that
+//! each node publishes ([`ClusterView`]), the recorded histories and the coverage counters.
 //!
 //! `World` cannot stop or start a host; only the code that owns the turmoil simulation can. So scenarios ask for a
-//! fault with [`World::inflict`], and the driver (`run/driver.rs`) injects the fault.
+//! fault with [`World::ask_driver`], and the driver (`run/driver.rs`) injects the fault.
 
 pub mod edges;
 pub mod faults;
@@ -27,22 +27,22 @@ use tokio::sync::watch;
 use crate::checkers::acknowledged::Acknowledged;
 use crate::history::History;
 use crate::history::applied::AppliedHistory;
-use crate::measure::coverage::{Coverage, Since};
+use crate::measure::coverage::{Coverage, EventCounter};
 use crate::measure::figures::{Figure, Figures};
-use crate::measure::meter::{Meter, Seen};
+use crate::measure::meter::{Meter, ProcessState};
 use crate::measure::trace::Trace;
-use crate::world::edges::{Bucket, Cuts, SimCloud, SimNetwork, credentials};
+use crate::world::edges::{Bucket, CutLinks, SimCloud, SimNetwork, credentials};
 pub use crate::world::faults::action::DriverAction;
-use crate::world::machine::{Machine, Stop};
+use crate::world::machine::{Machine, ContainerStop};
 pub use crate::world::plan::Plan;
 use crate::world::quiet::QuietPeriod;
 
 /// Port of every node's API.
 pub const API_PORT: u16 = 6443;
 /// The host that runs the scenario and the background clients.
-pub(crate) const CLIENT: &str = "client";
-/// Separates the scenario's random numbers from those of the network and the nodes, which use the same seed.
-const SCENARIO_STREAM: u64 = 0x5ce2_a210;
+pub(crate) const CLIENT_HOST: &str = "client";
+/// Is mixed into the seed, so that the scenario gets other random numbers than the network and the nodes.
+const SCENARIO_SEED_SALT: u64 = 0x5ce2_a210;
 
 /// A running Kagero process.
 pub(crate) struct Process {
@@ -64,24 +64,24 @@ struct Inner {
     plan: Plan,
     machines: BTreeMap<String, Machine>,
     processes: RefCell<BTreeMap<String, Process>>,
-    cuts: Cuts,
-    /// The network of the clients, who are administrators.
-    clients: OnceCell<Rc<dyn Network>>,
+    cut_links: CutLinks,
+    /// The network that the clients use. It authenticates them as administrators.
+    client_network: OnceCell<Rc<dyn Network>>,
     cloud: SimCloud,
     bucket: Bucket,
-    faults: RefCell<Vec<DriverAction>>,
+    requested_actions: RefCell<Vec<DriverAction>>,
     rng: RefCell<StdRng>,
     trace: Trace,
     waiting_for: RefCell<String>,
-    broken: RefCell<Option<String>>,
+    first_violation: RefCell<Option<String>>,
     acknowledged: RefCell<Acknowledged>,
     is_writing: Cell<bool>,
     is_watching: Cell<bool>,
     is_workload_changing: Cell<bool>,
-    storm: Cell<Storm>,
+    storm: Cell<StormPhase>,
     self_exits: RefCell<Vec<(String, String)>>,
     coverage: RefCell<Coverage>,
-    raft: RefCell<Since>,
+    raft_events: RefCell<EventCounter>,
     history: RefCell<History>,
     applied_history: RefCell<AppliedHistory>,
     elapsed: Cell<Duration>,
@@ -89,14 +89,14 @@ struct Inner {
     meter: RefCell<Meter>,
 }
 
-/// Progress of the plan's fault schedule.
+/// Progress of the storm, which is the time in which the plan's fault schedule is injected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Storm {
+pub(crate) enum StormPhase {
     /// The schedule has not begun.
     #[default]
-    Before,
-    /// The schedule begins with the next step.
-    Asked,
+    NotStarted,
+    /// The scenario has asked for the schedule, which begins with the next simulation step.
+    Requested,
     /// Faults are being injected.
     Active,
     /// All faults have ended.
@@ -107,22 +107,22 @@ impl World {
     /// Creates the world of a plan; nothing runs yet.
     pub(crate) fn new(plan: &Plan, trace: &Trace) -> Self {
         let machines = plan
-            .names()
+            .machine_names()
             .into_iter()
             .map(|name| (name, Machine::default()));
         let inner = Inner {
             plan: plan.clone(),
             machines: machines.collect(),
             processes: RefCell::default(),
-            cuts: Cuts::default(),
-            clients: OnceCell::new(),
-            cloud: SimCloud::new(plan.seed, plan.names(), plan.cloud_reports_state),
+            cut_links: CutLinks::default(),
+            client_network: OnceCell::new(),
+            cloud: SimCloud::new(plan.seed, plan.machine_names(), plan.cloud_reports_state),
             bucket: Bucket::default(),
-            faults: RefCell::default(),
-            rng: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_STREAM)),
+            requested_actions: RefCell::default(),
+            rng: RefCell::new(StdRng::seed_from_u64(plan.seed ^ SCENARIO_SEED_SALT)),
             trace: trace.clone(),
             waiting_for: RefCell::default(),
-            broken: RefCell::default(),
+            first_violation: RefCell::default(),
             acknowledged: RefCell::default(),
             is_writing: Cell::new(true),
             is_watching: Cell::new(true),
@@ -130,7 +130,7 @@ impl World {
             storm: Cell::default(),
             self_exits: RefCell::default(),
             coverage: RefCell::default(),
-            raft: RefCell::default(),
+            raft_events: RefCell::default(),
             history: RefCell::default(),
             applied_history: RefCell::default(),
             elapsed: Cell::default(),
@@ -147,20 +147,20 @@ impl World {
         &self.inner.plan
     }
 
-    /// Asks the driver for a fault, which it injects before the next step.
-    pub fn inflict(&self, fault: DriverAction) {
+    /// Asks the driver to begin or end a fault. The driver does so before the next simulation step.
+    pub fn ask_driver(&self, fault: DriverAction) {
         if let DriverAction::LoseMachine(name) | DriverAction::Announce(name, _) = &fault {
-            self.allow_container_ends(name);
+            self.allow_container_stops(name);
         }
-        self.inner.faults.borrow_mut().push(fault);
+        self.inner.requested_actions.borrow_mut().push(fault);
     }
 
-    /// Takes the faults that were asked for and are not injected yet.
-    pub(crate) fn take_faults(&self) -> Vec<DriverAction> {
-        self.inner.faults.borrow_mut().drain(..).collect()
+    /// Takes the requested actions that the driver has not carried out yet.
+    pub(crate) fn take_requested_actions(&self) -> Vec<DriverAction> {
+        self.inner.requested_actions.take()
     }
 
-    /// Draws a number from the scenario's own random stream.
+    /// Draws a number from the scenario's own random generator.
     pub fn random_range(&self, range: std::ops::RangeInclusive<u64>) -> u64 {
         self.inner.rng.borrow_mut().random_range(range)
     }
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Names of all machines except this one.
-    pub fn others(&self, name: &str) -> Vec<String> {
+    pub fn other_machines(&self, name: &str) -> Vec<String> {
         let others = self.machines().filter(|other| *other != name);
         others.map(str::to_owned).collect()
     }
@@ -219,15 +219,15 @@ impl World {
 
     /// Records that a node's process started or, with `None`, that it ended. The counters of ended processes are kept.
     pub(crate) fn set_process(&self, node: &str, process: Option<Process>) {
-        self.measure_process(node, process.as_ref().map(|process| process.id));
+        self.record_process_change(node, process.as_ref().map(|process| process.id));
         let mut processes = self.inner.processes.borrow_mut();
-        let ended = match process {
+        let ended_process = match process {
             Some(process) => processes.insert(node.to_owned(), process),
             None => processes.remove(node),
         };
-        if let Some(ended) = ended {
-            let mut raft = self.inner.raft.borrow_mut();
-            raft.end(ended.metrics.events());
+        if let Some(ended_process) = ended_process {
+            let mut raft_events = self.inner.raft_events.borrow_mut();
+            raft_events.add_ended_process(ended_process.metrics.events());
         }
     }
 
@@ -236,10 +236,10 @@ impl World {
         self.raft_total().of(event)
     }
 
-    /// Restarts the count of Raft events. Otherwise the formation of the cluster would already cover most branches.
-    pub(crate) fn count_from_now(&self) {
+    /// Resets the Raft and membership coverage counters, so that they do not include the formation of the cluster.
+    pub(crate) fn reset_event_counters(&self) {
         let total = self.raft_total();
-        self.inner.raft.borrow_mut().begin(total);
+        self.inner.raft_events.borrow_mut().set_baseline(total);
         self.inner.coverage.borrow_mut().forget("membership");
     }
 
@@ -256,15 +256,15 @@ impl World {
 
     /// Adds the Raft counters to the coverage. Must be called once, at the end.
     pub(crate) fn add_raft_events_to_coverage(&self) {
-        let since = self.inner.raft.borrow().counts(&self.raft_total());
-        for (event, times) in since {
+        let counts = self.inner.raft_events.borrow().counts(&self.raft_total());
+        for (event, times) in counts {
             self.count(&format!("raft: {event}"), times);
         }
     }
 
-    /// Raft counters of all processes, ended ones included, by the product's own names.
+    /// Raft counters of all processes, ended ones included, under the event names that the product uses.
     fn raft_total(&self) -> Coverage {
-        let mut total = self.inner.raft.borrow().gone().clone();
+        let mut total = self.inner.raft_events.borrow().ended_processes().clone();
         for process in self.inner.processes.borrow().values() {
             total.add_all(process.metrics.events());
         }
@@ -286,11 +286,11 @@ impl World {
 
     /// An API client for this node.
     pub fn client(&self, node: &str) -> Client {
-        let network = self.inner.clients.get_or_init(|| {
-            let (plain, admin) = (Rc::new(self.network(CLIENT)), credentials::administrator());
+        let network = self.inner.client_network.get_or_init(|| {
+            let (tcp, admin) = (Rc::new(self.network(CLIENT_HOST)), credentials::administrator());
             match self.plan().tls_workers {
-                Some(_) => credentials::user(plain, &admin.user, &admin.groups),
-                None => plain,
+                Some(_) => credentials::user_network(tcp, &admin.user, &admin.groups),
+                None => tcp,
             }
         });
         Client::new(network.clone(), format!("{node}:{API_PORT}"))
@@ -300,12 +300,12 @@ impl World {
     pub(crate) fn network(&self, host: &str) -> SimNetwork {
         let machine = self.inner.machines.get(host);
         let pause_switch = machine.map(|machine| machine.pause_switch().clone());
-        SimNetwork::new(host, self.cuts().clone(), pause_switch.unwrap_or_default())
+        SimNetwork::new(host, self.cut_links().clone(), pause_switch.unwrap_or_default())
     }
 
-    /// The connections that are cut.
-    pub(crate) fn cuts(&self) -> &Cuts {
-        &self.inner.cuts
+    /// The links between hosts that are cut now.
+    pub(crate) fn cut_links(&self) -> &CutLinks {
+        &self.inner.cut_links
     }
 
     /// The cloud that all machines belong to.
@@ -319,18 +319,18 @@ impl World {
     }
 
     /// Writes a line into the trace.
-    pub fn note(&self, text: &str) {
+    pub fn trace_line(&self, text: &str) {
         self.inner.trace.note(text);
     }
 
-    /// Writes a line into the trace at a given time; for the driver, which runs outside of simulated time.
-    pub(crate) fn note_at(&self, at: Duration, text: &str) {
+    /// Writes a line into the trace with the time `at`. The driver needs this, because it cannot read a host's clock.
+    pub(crate) fn trace_line_at(&self, at: Duration, text: &str) {
         self.inner.trace.note_at(at, text);
     }
 
-    /// Adds to a coverage counter.
-    pub fn count(&self, text: &str, times: u64) {
-        self.inner.coverage.borrow_mut().add(text, times);
+    /// Adds `times` to the coverage counter with this name.
+    pub fn count(&self, counter: &str, times: u64) {
+        self.inner.coverage.borrow_mut().add(counter, times);
     }
 
     /// The coverage counters so far.
@@ -348,12 +348,12 @@ impl World {
         self.inner.applied_history.borrow_mut()
     }
 
-    /// Tells the meter that the node's previous process (if any) died, and that a new process (if any) started.
-    fn measure_process(&self, node: &str, started_id: Option<PeerId>) {
+    /// Tells the [`Meter`] that the node's previous process (if any) died, and that a new process (if any) started.
+    fn record_process_change(&self, node: &str, started_id: Option<PeerId>) {
         let now = self.elapsed();
         let ended_id = self.incarnations().get(node).copied();
         if let Some(id) = ended_id {
-            self.with_seen(|meter, seen| meter.on_death(now, id, seen));
+            self.with_meter(|meter, states| meter.on_death(now, id, states));
         }
         if let Some(id) = started_id {
             self.inner.meter.borrow_mut().on_start(now, id);
@@ -361,26 +361,26 @@ impl World {
     }
 
     /// Checks after each step whether an outage that is being measured is over.
-    pub(crate) fn measure(&self) {
-        if !self.inner.meter.borrow().is_waiting() {
+    pub(crate) fn measure_outage(&self) {
+        if !self.inner.meter.borrow().is_measuring() {
             return;
         }
         let alive = self.incarnations().into_values().collect();
         let (now, voters) = (self.elapsed(), self.plan().voters);
-        self.with_seen(|meter, seen| meter.observe(now, seen, &alive, voters));
+        self.with_meter(|meter, states| meter.observe(now, states, &alive, voters));
     }
 
-    fn with_seen(&self, f: impl FnOnce(&mut Meter, &[Seen<'_>])) {
+    fn with_meter(&self, f: impl FnOnce(&mut Meter, &[ProcessState<'_>])) {
         let processes = self.inner.processes.borrow();
-        let state: Vec<_> = processes
+        let views: Vec<_> = processes
             .values()
             .map(|process| process.cluster_view.borrow())
             .collect();
-        let state = state.iter().filter_map(|state| state.as_ref());
-        let seen: Vec<Seen<'_>> = state
+        let views = views.iter().filter_map(|view| view.as_ref());
+        let states: Vec<ProcessState<'_>> = views
             .map(|state| (&state.soft_state, state.view.revision()))
             .collect();
-        f(&mut self.inner.meter.borrow_mut(), &seen);
+        f(&mut self.inner.meter.borrow_mut(), &states);
     }
 
     /// Records that a client's write was acknowledged.
@@ -395,22 +395,21 @@ impl World {
         self.inner.meter.borrow().has_outage()
     }
 
-    /// Marks the moment of the disaster, from which the recovery point is measured.
-    pub fn measure_disaster(&self) {
+    /// Records that a majority or all nodes are lost now. The recovery point (how much is lost) refers to this moment.
+    pub fn record_disaster(&self) {
         self.inner.meter.borrow_mut().on_disaster(self.elapsed());
     }
 
     /// Starts to measure a recovery. Call it when all preconditions are met, including the operator's command. The
     /// measurement ends with the first write that is acknowledged in the new epoch.
-    pub fn measure_recovery(&self) {
+    pub fn start_measuring_recovery(&self) {
         let now = self.elapsed();
         self.inner.quiet_period.borrow_mut().mark_able_to_serve(now);
-        self.with_seen(|meter, seen| meter.on_recovery(now, seen));
+        self.with_meter(|meter, states| meter.on_recovery(now, states));
     }
 
-    /// Records that nothing prevents the cluster from serving any more, e.g. that the snapshot store has failed for the
-    /// last time.
-    pub fn note_can_serve(&self) {
+    /// Records that the cluster is able to serve from now on, e.g. because the object store has stopped failing.
+    pub fn record_able_to_serve(&self) {
         self.inner
             .quiet_period
             .borrow_mut()
@@ -418,12 +417,12 @@ impl World {
     }
 
     /// Reports the acknowledged writes that are missing at the end.
-    pub(crate) fn measure_missing(&self, lost: &[u64]) {
-        self.inner.meter.borrow_mut().on_loss(lost);
+    pub(crate) fn record_lost_writes(&self, lost: &[u64]) {
+        self.inner.meter.borrow_mut().on_lost_writes(lost);
     }
 
     /// Adds a time that the scenario measured.
-    pub fn measure_time(&self, figure: Figure, took: Duration) {
+    pub fn record_figure(&self, figure: Figure, took: Duration) {
         self.inner.meter.borrow_mut().add(figure, took);
     }
 
@@ -434,16 +433,16 @@ impl World {
 
     /// Starts the plan's fault schedule.
     pub(crate) fn start_faults(&self) {
-        self.set_storm(Storm::Asked);
+        self.set_storm(StormPhase::Requested);
     }
 
     /// Progress of the fault schedule.
-    pub(crate) fn storm(&self) -> Storm {
+    pub(crate) fn storm(&self) -> StormPhase {
         self.inner.storm.get()
     }
 
     /// Sets the progress of the fault schedule.
-    pub(crate) fn set_storm(&self, storm: Storm) {
+    pub(crate) fn set_storm(&self, storm: StormPhase) {
         self.inner.storm.set(storm);
     }
 
@@ -458,12 +457,12 @@ impl World {
     }
 
     /// Records that a fault began or ended; the quiet period begins after the last one.
-    pub(crate) fn note_fault(&self, now: Duration, fault: &DriverAction) {
+    pub(crate) fn record_fault(&self, now: Duration, fault: &DriverAction) {
         self.inner.quiet_period.borrow_mut().on_fault(now, fault);
     }
 
     /// Records that the cluster has all its members.
-    pub(crate) fn note_complete(&self) {
+    pub(crate) fn record_cluster_complete(&self) {
         let now = self.elapsed();
         self.inner.quiet_period.borrow_mut().on_complete(now);
     }
@@ -473,7 +472,7 @@ impl World {
         self.inner.quiet_period.borrow()
     }
 
-    /// Gives the trace each node's role, term and indexes.
+    /// Updates the role, term and indexes that the trace prints in each line of a node.
     pub(crate) fn update_trace_columns(&self) {
         let trace = &self.inner.trace;
         if !trace.is_recording() {
@@ -492,7 +491,7 @@ impl World {
     }
 
     /// Records what the scenario waits for. The text appears in the error if the run reaches its time limit.
-    pub(crate) fn wait_for(&self, text: &str) {
+    pub(crate) fn set_waiting_for(&self, text: &str) {
         text.clone_into(&mut self.inner.waiting_for.borrow_mut());
     }
 
@@ -502,13 +501,13 @@ impl World {
     }
 
     /// Reports that a client saw a property violated; the run fails at the next step.
-    pub fn report_broken(&self, text: String) {
-        self.inner.broken.borrow_mut().get_or_insert(text);
+    pub fn report_violation(&self, text: String) {
+        self.inner.first_violation.borrow_mut().get_or_insert(text);
     }
 
     /// The first violation that a client reported, if any.
-    pub(crate) fn broken(&self) -> Option<String> {
-        self.inner.broken.borrow().clone()
+    pub(crate) fn first_violation(&self) -> Option<String> {
+        self.inner.first_violation.borrow().clone()
     }
 
     /// The writes that were acknowledged so far.
@@ -517,7 +516,7 @@ impl World {
     }
 
     /// Whether the background writers should continue.
-    pub(crate) fn writing(&self) -> bool {
+    pub(crate) fn should_keep_writing(&self) -> bool {
         self.inner.is_writing.get()
     }
 
@@ -527,7 +526,7 @@ impl World {
     }
 
     /// Whether the background watchers should continue.
-    pub(crate) fn watching(&self) -> bool {
+    pub(crate) fn should_keep_watching(&self) -> bool {
         self.inner.is_watching.get()
     }
 
@@ -536,8 +535,8 @@ impl World {
         self.inner.is_watching.set(false);
     }
 
-    /// Allows containers on this machine to end because of its faults, until some time after the last of them is over.
-    pub fn allow_container_ends(&self, machine: &str) {
+    /// Tells the checkers that containers on this machine may stop, until some time after the machine's last fault.
+    pub fn allow_container_stops(&self, machine: &str) {
         let now = turmoil::sim_elapsed().unwrap_or_else(|| self.elapsed());
         self.inner
             .quiet_period
@@ -545,40 +544,40 @@ impl World {
             .allow_stops(now, machine);
     }
 
-    /// Allows containers to end on any machine from now on, because a client changes the workload.
-    pub fn change_workload(&self) {
+    /// Tells the checkers that containers may stop on any machine from now on, because a client changes the workload.
+    pub fn allow_container_stops_everywhere(&self) {
         self.inner.is_workload_changing.set(true);
     }
 
-    /// Whether a container on this machine may end; `started` is when it was started.
-    pub(crate) fn may_stop(&self, machine: &str, started: Duration) -> bool {
+    /// Whether a container on this machine that started at `started_at` may stop now.
+    pub(crate) fn may_stop(&self, machine: &str, started_at: Duration) -> bool {
         let (now, quiet_period) = (self.elapsed(), self.quiet_period());
         let is_allowed =
-            quiet_period.may_stop(now, machine) || quiet_period.may_be_surplus(now, started);
+            quiet_period.may_stop(now, machine) || quiet_period.may_be_surplus(now, started_at);
         self.inner.is_workload_changing.get() || is_allowed
     }
 
-    /// Records that a process ended itself, with its reason.
-    pub(crate) fn note_self_ended(&self, machine: &str, reason: &str) {
+    /// Records that a process exited by itself, with its reason.
+    pub(crate) fn record_self_exit(&self, machine: &str, reason: &str) {
         let mut self_exits = self.inner.self_exits.borrow_mut();
         self_exits.push((machine.to_owned(), reason.to_owned()));
     }
 
-    /// Takes the processes that ended themselves since the last call, with their reasons.
+    /// Takes the processes that exited by themselves since the last call, as pairs of machine and reason.
     pub(crate) fn take_self_exits(&self) -> Vec<(String, String)> {
         self.inner.self_exits.take()
     }
 
     /// Takes the unique pods that were lost with their machines since the last call, as namespace and name.
-    pub(crate) fn take_lost_unique(&self) -> Vec<(String, String)> {
+    pub(crate) fn take_lost_unique_pods(&self) -> Vec<(String, String)> {
         let machines = self.inner.machines.values();
         let taken = machines
-            .map(|machine| machine.with(|contents| std::mem::take(&mut contents.lost_unique)));
+            .map(|machine| machine.with(|contents| std::mem::take(&mut contents.lost_unique_pods)));
         taken.flatten().collect()
     }
 
-    /// Takes the running containers that agents stopped since the last call, with their machines.
-    pub(crate) fn take_stops(&self) -> Vec<(String, Stop)> {
+    /// Takes the running containers that nodes have stopped since the last call, each with its machine's name.
+    pub(crate) fn take_stops(&self) -> Vec<(String, ContainerStop)> {
         let mut stops = Vec::new();
         for (name, machine) in &self.inner.machines {
             let machine_stops = machine.with(|contents| std::mem::take(&mut contents.stops));

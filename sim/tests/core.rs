@@ -1,4 +1,5 @@
-//! Runs some seeds of the core tier, and checks that a seed gives the same timeline twice.
+//! Runs some seeds of the core tier, which simulates only Raft and the store. Also checks that a seed gives the same
+//! timeline (trace of events) twice.
 //!
 //! The number of seeds is small because the test build is slow; `sim core --runs 100000` runs many. `sim mutants` shows
 //! that the checkers can fail.
@@ -11,18 +12,23 @@ use sim::core::{batch, describe, play};
 
 /// Number of seeds that an unoptimised build runs in about twenty seconds on one core.
 const SEEDS: u64 = 1_000;
-/// Seeds whose timelines are compared.
+/// Number of seeds whose timelines are compared.
 const COMPARED_SEEDS: u64 = 20;
 
 #[test]
-fn seeds_pass_and_every_fault_fires() {
-    let batch = batch::run(0..SEEDS, 1, &|_| {});
+fn all_seeds_pass_and_every_kind_of_fault_is_injected() {
+    let threads = 1;
+    let batch = batch::run(0..SEEDS, threads, &|_finished_runs| {});
     if let Some(failure) = &batch.failure {
         panic!("{}", describe(failure));
     }
-    let faults = batch.coverage.rows().filter(|row| row.1 == Kind::Fault);
-    let unfired: Vec<_> = faults.filter(|row| row.3 == 0).map(|row| row.2).collect();
-    assert_eq!(unfired, Vec::<&str>::new(), "faults that never fired");
+    let missing_faults: Vec<_> = batch
+        .coverage
+        .rows()
+        .filter(|(_, kind, _, count)| *kind == Kind::Fault && *count == 0)
+        .map(|(_, _, description, _)| description)
+        .collect();
+    assert_eq!(missing_faults, Vec::<&str>::new(), "these faults were never injected");
 }
 
 fn timeline(seed: u64) -> Vec<String> {

@@ -1,29 +1,32 @@
-//! Seeds that once failed, each with the bug that it found. These tests make sure that the bugs do not return.
+//! Random seeds that once failed. The comment of each test describes the bug that its seed found. These tests make sure
+//! that the bugs do not return.
 
-use sim::run::play::{command, play_with};
+use sim::run::play::{play_with, repeat_command};
 use sim::run::scenarios::find;
 use sim::world::faults::{Fault, Schedule};
 
-/// Kinds of faults that were added after these seeds had failed.
+/// Kinds of faults that were added to the simulation after the older seeds in this file had failed.
 const ADDED_LATER: [Fault; 2] = [Fault::Split, Fault::Link];
 
-/// Plays a seed without the faults that were added later.
+/// Plays an older seed as it was when it failed, without the faults in [`ADDED_LATER`].
 fn assert_passes(name: &str, seed: u64) {
     assert_passes_without(&ADDED_LATER, name, seed);
 }
 
-/// Plays a seed without the given kinds of faults, because they did not exist when it failed.
+/// Plays a seed without the given kinds of faults, because they did not exist when the seed failed. Newer seeds pass an
+/// empty list.
 fn assert_passes_without(added_later: &[Fault], name: &str, seed: u64) {
     let scenario = find(name).expect("the scenario should exist");
-    let drawn = scenario.plan(seed).schedule;
-    let faults = drawn.faults().iter().copied();
+    let full_schedule = scenario.plan(seed).schedule;
+    let faults = full_schedule.faults().iter().copied();
     let old_schedule = Schedule::new(
         faults
             .filter(|planned| !added_later.contains(&planned.fault))
             .collect(),
     );
-    if let Some(failure) = play_with(scenario, seed, Some(&old_schedule), true).failure {
-        let command = command(scenario, seed);
+    let records_trace = true;
+    if let Some(failure) = play_with(scenario, seed, Some(&old_schedule), records_trace).failure {
+        let command = repeat_command(scenario, seed);
         panic!("{name} {seed}: {failure}\n{command} --schedule '{old_schedule}'");
     }
 }
@@ -34,19 +37,20 @@ fn a_worker_forwards_requests_to_a_replica() {
     assert_passes("ten_nodes", 1);
 }
 
-/// A voter that was replaced while it was cut off kept its replica forever: it served old data, or no requests.
+/// A voter that was replaced while it was cut off kept its replica forever: it served old data or did not answer at
+/// all.
 #[test]
 fn a_replaced_voter_continues_as_a_worker() {
     assert_passes("voter_demoted", 1);
 }
 
-/// All seeds returned empty while their cluster lived on other nodes, and bootstrapped another cluster.
+/// All seed nodes restarted empty and bootstrapped a second cluster, while the first cluster still ran on other nodes.
 #[test]
-fn empty_seeds_bootstrap_no_second_cluster() {
+fn empty_seed_nodes_do_not_bootstrap_a_second_cluster() {
     assert_passes("spot_storm", 25);
 }
 
-/// A leader that was replaced while it was paused woke up and refused writes because of its old state.
+/// A leader was replaced while it was paused. When it resumed, it refused writes because of its outdated state.
 #[test]
 fn a_deposed_leader_does_not_refuse_writes_from_old_state() {
     assert_passes("spot_storm", 21);
@@ -58,10 +62,10 @@ fn a_watcher_does_not_continue_from_revision_0() {
     assert_passes("leader_lost", 9);
 }
 
-/// All objects of a collection were deleted at one revision; a watcher that continued from between two of them missed
-/// the rest.
+/// All objects of a collection were deleted at one revision; a watcher that reconnected between two of the deletions
+/// missed the remaining deletions.
 #[test]
-fn each_object_of_a_deleted_collection_has_a_revision() {
+fn each_object_of_a_deleted_collection_gets_its_own_revision() {
     assert_passes("spot_storm", 44);
     assert_passes("spot_storm", 57);
 }
@@ -79,26 +83,28 @@ fn a_node_that_answers_becomes_ready() {
     assert_passes("noticed_storm", 60_021);
 }
 
-/// A process restarted on a machine with a termination notice; until it had reported the notice again, the pods'
-/// replacements were ended.
+/// A process restarted on a machine with a termination notice; before the new process had reported the notice again,
+/// the replacements of the machine's pods were stopped.
 #[test]
 fn a_termination_notice_outlives_a_process_restart() {
     assert_passes("noticed_storm", 60_053);
 }
 
-/// A dead voter and a leaving voter were replaced by two standbys, although both standbys had just died.
+/// A dead voter and a voter with a termination notice were replaced by two standbys, although both standbys had just
+/// died.
 #[test]
 fn living_voters_are_a_quorum_of_the_next_configuration() {
     assert_passes("noticed_storm", 80_072);
 }
 
-/// All seeds had become workers, and no worker could find the API any more.
+/// All seed nodes had become workers, and no worker could find the API any more.
 #[test]
-fn a_worker_finds_the_api_without_seeds() {
+fn a_worker_finds_the_api_when_all_seed_nodes_are_workers() {
     assert_passes("noticed_storm", 70_001);
 }
 
-/// A pod was deleted after the snapshot from which a cluster was restored. It was neither started again nor removed.
+/// A pod was deleted after the snapshot from which a cluster was restored. The restored cluster neither started the pod
+/// again nor removed it.
 #[test]
 fn a_pod_whose_deletion_was_lost_starts_again() {
     assert_passes("unique_over", 4);
@@ -123,22 +129,23 @@ fn a_peer_with_a_closed_connection_does_not_become_a_voter() {
     assert_passes_without(&[], "noticed_storm", 1_000_231);
 }
 
-/// Two voters were replaced because they were silent, but became standbys for another ten seconds, because their Nodes
-/// were still Ready.
+/// Two silent voters were replaced. They then stayed standbys for another ten seconds, because their Nodes were still
+/// Ready.
 #[test]
 fn a_voter_replaced_for_silence_does_not_become_a_standby() {
     assert_passes_without(&[], "minority_lost", 1_100_060);
 }
 
-/// A client learned where a snapshot's history begins, but the process ended before the simulation had recorded it.
+/// A replica told a client the first revision of its watch history, which began at a snapshot. The replica's process
+/// ended before the simulation had recorded that revision.
 #[test]
-fn the_begin_of_a_history_is_recorded_before_its_replica_ends() {
+fn the_start_of_a_watch_history_is_recorded_before_its_process_ends() {
     assert_passes_without(&[], "spot_storm", 1_100_313);
 }
 
-/// The checker asked a paused leader of an earlier term which pods are wanted, instead of its successor.
+/// A checker read the wanted pods from a paused leader of an earlier term, instead of from the current leader.
 #[test]
-fn a_paused_leader_of_an_earlier_term_does_not_count() {
+fn the_checker_ignores_a_paused_leader_of_an_earlier_term() {
     assert_passes_without(&[], "noticed_storm", 1_200_222);
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// Twenty seeds of a short scenario, each in two processes at once.
+/// Runs twenty seeds of a short scenario, each in two processes at once.
 #[test]
 fn two_processes_give_the_same_traces() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
@@ -11,5 +11,6 @@ fn two_processes_give_the_same_traces() {
         .unwrap();
     let stdout_text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{stdout_text}");
+    // The output has one line per seed, and a summary.
     assert_eq!(stdout_text.lines().count(), 21, "{stdout_text}");
 }

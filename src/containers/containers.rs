@@ -177,12 +177,12 @@ impl Containers {
                 labels.remove(STOP_SIGNAL);
                 let state = self.state_of(&directory, &id)?;
                 let resources = description::Resources::of(&config.linux.resources);
-                let group = self.group_of(&id).map(|group| group.resources);
+                let group_limits = self.group_of(&id).map(|group| group.resources);
                 found.push(ContainerInfo {
                     id,
                     state,
                     resources,
-                    group,
+                    group_limits,
                     labels,
                 });
             }

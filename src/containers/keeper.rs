@@ -33,7 +33,7 @@ use child::{Child, Stream};
 pub(crate) const SOCKET: &str = "keeper.sock";
 /// The containers' directories, in the state directory.
 pub(crate) const CONTAINERS: &str = "containers";
-/// The files in which another OCI runtime writes the first process's pid and its errors.
+/// The files in which an external OCI runtime writes the first process's pid and the runtime's errors.
 pub(crate) const PID_FILE: &str = "pid";
 pub(crate) const RUNTIME_LOG: &str = "runtime.log";
 /// The kernel kills the keeper last when memory is short; -1000 would exempt it.
@@ -50,16 +50,16 @@ const RETRY_INTERVAL: Timespec = Timespec {
 /// Requests to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
-    /// Start a container. Two files may come with the request: its standard output and
-    /// error. Otherwise the keeper logs them.
+    /// Start a container. Two file descriptors may come with the request: the container's standard output and error.
+    /// Without them, the keeper writes both outputs to the container's log.
     Start(Start),
-    /// Get copies of a container's output from now on, and its input.
+    /// Get a copy of a container's future output, and access to its input.
     Attach {
         directory: PathBuf,
         /// Whether the container's standard input ends when this client closes its copy.
         last_input: bool,
     },
-    /// Get a message for every container that ends: its id and a newline. An empty line is sent at once.
+    /// Get a message for every container that ends: its id and a newline. An empty line first confirms the request.
     Watch,
     /// Close the connection when the container in this directory has ended, or at once if the container is unknown.
     Wait(PathBuf),
@@ -72,7 +72,7 @@ pub(crate) enum Request {
 pub(crate) struct Start {
     pub(crate) directory: PathBuf,
     pub(crate) command: Vec<PathBuf>,
-    pub(crate) processes: Processes,
+    pub(crate) processes: PidNamespace,
     pub(crate) stdin: bool,
     pub(crate) terminal: bool,
     /// Whether the command is an external OCI runtime. Such a command exits as soon as the container runs.
@@ -81,9 +81,10 @@ pub(crate) struct Start {
 
 /// The pid namespace of a container.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Processes {
+pub(crate) enum PidNamespace {
     Own,
     Host,
+    /// The existing namespace that is mounted on this file.
     Of(PathBuf),
 }
 
@@ -94,11 +95,11 @@ pub(crate) enum Answer {
     Started(Running),
     /// The command was not executed.
     Failed(Failure),
-    /// The message carries these files: the outputs, then the input or the terminal.
+    /// The message carries file descriptors: `outputs` of them for the outputs, then one for the input or the terminal.
     Attached { outputs: usize },
 }
 
-/// The file that an epoll event belongs to.
+/// The file that an epoll event belongs to. Each `i32` is the pid of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Listener,
@@ -112,13 +113,15 @@ struct Keeper {
     epoll: OwnedFd,
     listener: OwnedFd,
     own_pid_namespace: OwnedFd,
+    /// The files in epoll, by the token that their events carry.
     sources: BTreeMap<u64, Source>,
     last_token: u64,
     /// Clients that have connected and not yet sent their request.
     clients: BTreeMap<u64, Wire>,
-    /// By the pid of the first process.
+    /// The containers, by the pid of their first process.
     children: BTreeMap<i32, Child>,
     watchers: Vec<OwnedFd>,
+    /// Exit codes by pid; see [`UNCLAIMED_MAX`].
     unclaimed_exits: BTreeMap<i32, i32>,
     /// Exit records that could not be written to the disk yet, by container directory.
     unwritten_exits: BTreeMap<PathBuf, Ended>,
@@ -126,7 +129,7 @@ struct Keeper {
 
 /// Runs the keeper. Its standard input is the socket to listen on. If `cgroup` is empty, the keeper runs plain
 /// (not isolated) processes instead of containers, and exits when the last process has ended.
-pub(crate) fn run(state: &Path, cgroup: &str) -> io::Result<()> {
+pub(crate) fn run(state_dir: &Path, cgroup: &str) -> io::Result<()> {
     let is_plain = cgroup.is_empty();
     rustix::process::setsid()?;
     if !is_plain {
@@ -156,7 +159,7 @@ pub(crate) fn run(state: &Path, cgroup: &str) -> io::Result<()> {
         EventFlags::IN,
     )?;
     if !is_plain {
-        keeper.adopt(&state.join(CONTAINERS))?;
+        keeper.adopt_containers(&state_dir.join(CONTAINERS))?;
     }
     let mut events = [MaybeUninit::uninit(); 64];
     loop {
@@ -280,7 +283,7 @@ impl Keeper {
                 let mut children = self.children.values_mut();
                 if let Some(child) = children.find(|child| child.directory == directory) {
                     // Drop the connections that earlier agents have closed.
-                    child.waiters.retain(is_open);
+                    child.waiters.retain(is_connected);
                     child.waiters.push(client);
                 }
             }
@@ -319,7 +322,7 @@ impl Keeper {
         child.client = Some(client);
         let registered = self.register(pid, &child);
         self.children.insert(pid, child);
-        // Without events the end of this child would go unnoticed: kill it.
+        // Kill a child that could not be added to epoll, because the keeper would not notice its end.
         if let Err(error) = registered
             && let Some(mut child) = self.children.remove(&pid)
         {
@@ -360,7 +363,7 @@ impl Keeper {
         });
     }
 
-    /// Reads a report of a starting process. The end of the connection means that the command was executed.
+    /// Reads a report of a starting process. If the connection closes without a failure, the command was executed.
     fn on_report(&mut self, pid: i32, token: u64) {
         let Some(child) = self.children.get_mut(&pid) else {
             return;
@@ -402,7 +405,7 @@ impl Keeper {
         }
     }
 
-    /// Waits for all children that have ended.
+    /// Collects the exit codes of all children that have ended. Does not block.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let pid = pid.as_raw_nonzero().get();
@@ -462,7 +465,7 @@ impl Keeper {
     fn write_exit_files(&mut self) {
         let watchers = &mut self.watchers;
         self.unwritten_exits.retain(|directory, ended| {
-            // The container may have been removed meanwhile.
+            // Retry a failed write, unless the container has been removed meanwhile.
             let written = bundle::write_reserved(directory, bundle::EXIT, ended);
             if written.is_err() && directory.exists() {
                 return true;
@@ -474,9 +477,9 @@ impl Keeper {
         });
     }
 
-    /// Another OCI runtime has exited. Its child, the container's first process, is now the keeper's child (subreaper).
+    /// An external OCI runtime has exited. As a subreaper, the keeper has inherited the container's first process.
     fn on_runtime_end(&mut self, mut child: Child, code: Option<i32>) {
-        let pid = match child.take_process_of_runtime(code) {
+        let pid = match child.take_over_from_runtime(code) {
             Ok(pid) => pid,
             Err(failure) => return child.answer(&Answer::Failed(failure)),
         };
@@ -506,7 +509,7 @@ impl Keeper {
     }
 
     /// Takes over the containers of an earlier keeper.
-    fn adopt(&mut self, containers: &Path) -> io::Result<()> {
+    fn adopt_containers(&mut self, containers: &Path) -> io::Result<()> {
         for entry in std::fs::read_dir(containers)? {
             let directory = entry?.path();
             let running = bundle::read::<Running>(&directory, bundle::PROCESS).unwrap_or_default();
@@ -566,8 +569,8 @@ fn notify(watcher: &OwnedFd, line: &[u8]) -> bool {
     rustix::net::send(watcher, line, flags).is_ok()
 }
 
-/// Whether a client that sends nothing more is still connected.
-fn is_open(client: &Wire) -> bool {
+/// Whether a client is still connected. This works only for a client that has finished sending.
+fn is_connected(client: &Wire) -> bool {
     let read = rustix::net::recv(client, &mut [0; 1], rustix::net::RecvFlags::DONTWAIT);
     read == Err(Errno::AGAIN)
 }

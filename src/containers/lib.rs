@@ -6,25 +6,25 @@
 //! parent of all containers, so that containers and exit codes survive a restart of the agent. Other crates handle
 //! images, pod addresses and restart policies.
 //!
-//! **Why not youki's `libcontainer`?** Version 0.7 was measured. It is fast enough: 100 containers in 0.5–0.6 s, against
-//! 0.3 s here and 1.1–1.7 s with runc. These are the reasons against it:
+//! **Why not youki's `libcontainer`?** Version 0.7 was measured. It is fast enough: it starts 100 containers in
+//! 0.5–0.6 s, this crate in 0.3 s, and runc in 1.1–1.7 s. These are the reasons against it:
 //!
 //! - Size: it adds 41 crates, 23,000 lines and up to 5 MB. Kagero's binary was 22 MB, and its limit is 28 MB.
 //! - It is not safe in a program with threads: 4 of 700 containers failed, because it changes the working directory of
 //!   the whole process (youki#2772), and it runs Rust code after a bare `clone` (youki#3011). With a new process per
 //!   container, none of 500 failed. So it would replace only `inside`, not the helper processes or the keeper.
 //! - Without the C library libseccomp it ignores a seccomp profile, and only logs a warning. So it would not replace
-//!   `seccomp` either: its executor hook would have to load our filter.
+//!   the module `seccomp` either: Kagero's own filter would have to be loaded from its executor hook.
 //! - It accepts any configuration. It had two of the three container escapes found in runc in November 2025
 //!   (CVE-2025-62161, CVE-2025-62596; fixed in 0.5.7). `inside` mounts only a fixed list of file systems, and holds
 //!   each mount point open while it mounts.
 //!
-//! The price is that fewer people review this code. User namespaces and the escape tests in `tests/walls.rs` reduce
-//! that risk, and [`Settings::runtime`] can select another runtime, including youki.
+//! The drawback of Kagero's own runtime is that fewer people review its code. User namespaces and the escape tests in
+//! `tests/walls.rs` reduce that risk, and [`Settings::runtime`] can select another runtime, including youki.
 
 #![expect(
     clippy::disallowed_methods,
-    reason = "no simulation has containers: this crate is the host's clock, processes and files"
+    reason = "no simulation runs containers, so this crate uses the host's clock, processes and files directly"
 )]
 
 mod app_armor;

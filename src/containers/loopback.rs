@@ -31,14 +31,15 @@ pub(crate) fn bring_up() -> io::Result<()> {
     message.extend(MESSAGE_BYTES.to_ne_bytes());
     message.extend(RTM_NEWLINK.to_ne_bytes());
     message.extend(NLM_F_REQUEST_AND_ACK.to_ne_bytes());
-    message.extend([0; 8]); // sequence number and port: there is one message
+    message.extend([0; 8]); // sequence number and port: not needed for a single message
     message.extend([0; 4]); // address family and type of the interface: any
     message.extend(LOOPBACK_INDEX.to_ne_bytes());
-    message.extend(IFF_UP.to_ne_bytes()); // the new value …
-    message.extend(IFF_UP.to_ne_bytes()); // … of these flags
+    message.extend(IFF_UP.to_ne_bytes()); // the new values of the flags
+    message.extend(IFF_UP.to_ne_bytes()); // the mask of the flags to change
     rustix::net::send(&socket, &message, SendFlags::empty())?;
     let mut answer = [0; 64];
     let (length, _) = rustix::net::recv(&socket, &mut answer, RecvFlags::empty())?;
+    // After its header, the answer holds 0 for success, or a negative errno.
     let error = answer[..length].get(HEADER_BYTES..HEADER_BYTES + 4);
     let error = error.and_then(|bytes| bytes.try_into().ok());
     match error.map(i32::from_ne_bytes) {

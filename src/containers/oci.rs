@@ -45,13 +45,13 @@ pub struct Process {
     pub user: User,
     /// The program and its arguments.
     pub args: Vec<String>,
-    /// `NAME=value`.
+    /// The environment variables, each as `NAME=value`.
     pub env: Vec<String>,
     /// Its working directory.
     pub cwd: String,
     /// The capabilities that the process keeps.
     pub capabilities: Capabilities,
-    /// Limits of the process itself.
+    /// The resource limits of the process (`setrlimit`).
     #[serde(default)]
     pub rlimits: Vec<Rlimit>,
     /// The process cannot gain privileges by executing programs.
@@ -82,7 +82,7 @@ pub struct User {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Capabilities {
-    /// The most that the process and its children can ever have.
+    /// The upper bound on the capabilities that the process and its children can ever have.
     pub bounding: Vec<String>,
     /// The capabilities that are in effect.
     pub effective: Vec<String>,
@@ -94,10 +94,10 @@ pub struct Capabilities {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rlimit {
-    /// `RLIMIT_NOFILE`, …
+    /// The name of the limit, such as `RLIMIT_NOFILE`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The present limit.
+    /// The limit that is in effect.
     pub soft: u64,
     /// The highest limit that the process may set.
     pub hard: u64,
@@ -120,7 +120,7 @@ pub struct Root {
 pub struct Mount {
     /// Where it appears in the container.
     pub destination: String,
-    /// `proc`, `tmpfs`, `bind`, …
+    /// The type of the mount, such as `proc`, `tmpfs` or `bind`.
     #[serde(rename = "type")]
     pub kind: String,
     /// A path on the host, or the name of the file system.
@@ -136,17 +136,17 @@ pub struct Mount {
 pub struct Linux {
     /// The namespaces that the container does not share with the host.
     pub namespaces: Vec<Namespace>,
-    /// Its cgroup, from the hierarchy's root.
+    /// The path of the container's cgroup, starting at the root of the cgroup hierarchy.
     pub cgroups_path: String,
     /// The resource limits.
     pub resources: Resources,
-    /// Kernel settings of its namespaces.
+    /// The sysctls to set in the container's namespaces.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctl: BTreeMap<String, String>,
-    /// The system calls that it may use; `None` for all.
+    /// The system calls that the container may use. `None` allows all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seccomp: Option<Seccomp>,
-    /// Paths that look empty.
+    /// Paths whose content is hidden, so that they look empty in the container.
     #[serde(default)]
     pub masked_paths: Vec<String>,
     /// Paths that cannot be written.
@@ -190,7 +190,7 @@ pub enum NamespaceKind {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Resources {
-    /// Devices that it may open.
+    /// The rules that say which devices the container may open.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub devices: Vec<DeviceRule>,
     /// Memory.
@@ -253,7 +253,7 @@ pub struct Seccomp {
     /// The error that a refused call returns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub default_errno_ret: Option<u32>,
-    /// `SCMP_ARCH_X86_64`, …
+    /// The processor architectures whose programs may run, such as `SCMP_ARCH_X86_64`.
     #[serde(default)]
     pub architectures: Vec<String>,
     /// The rules. The first one that matches a call applies.
@@ -291,7 +291,7 @@ pub struct SeccompRule {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SeccompArgument {
-    /// Which argument, from 0.
+    /// The position of the argument. The first argument has index 0.
     pub index: u32,
     /// The value that the argument is compared with. For [`SeccompOperator::MaskedEqual`], this is the mask.
     pub value: u64,

@@ -26,7 +26,7 @@ use crate::wire::Wire;
 
 /// The file in the sandbox's directory that identifies the pause process.
 const PROCESS_FILE: &str = "pause.json";
-/// The limit of its address space, in bytes.
+/// The limit of the pause process's address space, in bytes.
 const MEMORY_MAX: u64 = 64 << 20;
 /// The name that `ps` shows in the pod's containers.
 const NAME: &str = "pause";
@@ -42,7 +42,7 @@ pub(crate) fn start() -> io::Result<Child> {
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let mut child = command.spawn()?;
-    // `command` still holds the other end of the connection.
+    // `command` still holds the other end of the connection. Close it, or `receive` would not notice the child's exit.
     drop(command);
     let failure = match wire.receive::<Result<(), String>>()? {
         Some((Ok(()), _)) => return Ok(child),
@@ -59,8 +59,8 @@ pub(crate) fn start() -> io::Result<Child> {
 /// Becomes the pause process. Returns only if it cannot report that it has started.
 pub(crate) fn run_pause() -> io::Result<()> {
     let wire = take_wire()?;
-    let ready = drop_rights().map_err(|error| error.to_string());
-    wire.send(&ready, &[])?;
+    let result = drop_rights().map_err(|error| error.to_string());
+    wire.send(&result, &[])?;
     drop(wire);
     loop {
         std::thread::park();
@@ -75,25 +75,25 @@ fn drop_rights() -> io::Result<()> {
     kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWNS)?;
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     mount_change("/", private)?;
-    // Any directory that exists on every host would work as the mount point.
+    // Make an empty tmpfs the root directory. `/proc` is the mount point only because it exists on every host.
     mount(NAME, "/proc", "tmpfs", MountFlags::RDONLY, None)?;
     std::env::set_current_dir("/proc")?;
     rustix::process::pivot_root(".", ".")?;
     unmount(".", UnmountFlags::DETACH)?;
     std::env::set_current_dir("/")?;
     let empty_set = CapabilitySet::empty();
-    let rights = CapabilitySets {
+    let no_capabilities = CapabilitySets {
         effective: empty_set,
         permitted: empty_set,
         inheritable: empty_set,
     };
     rustix::thread::set_no_new_privs(true)?;
-    rustix::thread::set_capabilities(None, rights)?;
-    let memory = Rlimit {
+    rustix::thread::set_capabilities(None, no_capabilities)?;
+    let memory_limit = Rlimit {
         current: Some(MEMORY_MAX),
         maximum: Some(MEMORY_MAX),
     };
-    setrlimit(Resource::As, memory)?;
+    setrlimit(Resource::As, memory_limit)?;
     let filter = seccomp::compile(&seccomp::default_profile(&[])).map_err(io::Error::other)?;
     kagero_system_calls::filter_system_calls(&filter)
 }
@@ -110,13 +110,14 @@ pub(crate) fn is_alive(directory: &Path) -> bool {
     process.is_ok_and(|process| process.is_some_and(Process::is_running))
 }
 
-/// Kills the pause process of a sandbox, and with it all remaining processes there. Succeeds if there is none.
+/// Kills the pause process of a sandbox, and with it all other processes in its pid namespace. Succeeds if there is no
+/// pause process.
 pub(crate) fn kill(directory: &Path) -> io::Result<()> {
     let Some(process) = bundle::read::<Process>(directory, PROCESS_FILE)? else {
         return Ok(());
     };
     match process.open() {
-        Ok(process) => match pidfd_send_signal(process, Signal::KILL) {
+        Ok(pidfd) => match pidfd_send_signal(pidfd, Signal::KILL) {
             Err(rustix::io::Errno::SRCH) => Ok(()),
             sent => Ok(sent?),
         },

@@ -1,8 +1,8 @@
 //! [`PlainProcesses`] runs programs of the host as children of a keeper (see `keeper.rs`), so that their exit codes
 //! survive a restart of the agent.
 //!
-//! Nothing is isolated, and root is not needed. This keeper is started when the first process is needed, and exits when
-//! its last process has ended.
+//! A *plain* process is not isolated, and starting it does not need root. The keeper of plain processes is started when
+//! the first process is needed, and exits when its last process has ended.
 
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::bundle::{self, Ended, Running};
 use crate::helper;
 use crate::inside::{Failure, Report};
-use crate::keeper::{Answer, Processes, Request, SOCKET, Start};
+use crate::keeper::{Answer, PidNamespace, Request, SOCKET, Start};
 use crate::wire::{self, Wire};
 
 /// The file with the command. It is removed before the command runs, because the environment may contain secrets.
@@ -37,7 +37,7 @@ pub struct PlainCommand {
     pub env: Vec<(String, String)>,
     /// The working directory.
     pub working_dir: PathBuf,
-    /// Its user and group, if not the keeper's.
+    /// The uid and, optionally, the gid to run as. With `None`, the program runs as the keeper's user.
     pub user: Option<(u32, Option<u32>)>,
     /// The directories of the cgroups that the process joins before the program is executed.
     pub cgroups: Vec<PathBuf>,
@@ -63,14 +63,14 @@ impl PlainProcesses {
             command: helper_args
                 .chain([helper::PLAIN.into(), directory.to_owned()])
                 .collect(),
-            processes: Processes::Host,
+            processes: PidNamespace::Host,
             stdin: false,
             terminal: false,
             is_runtime: false,
         });
         // A retry cannot run the command twice: only the process that removes `COMMAND_FILE` executes the command.
         for _ in 0..ATTEMPTS_MAX {
-            let keeper = self.connect_or_start()?;
+            let keeper = self.connect_or_start_keeper()?;
             let sent = keeper.send(&request, &[output.as_fd(), output.as_fd()]);
             match sent.and_then(|()| keeper.receive()) {
                 Ok(Some((Answer::Started(_), _))) => return Ok(()),
@@ -85,7 +85,8 @@ impl PlainProcesses {
         )))
     }
 
-    /// The pid of a process, its start in clock ticks since boot, and the time when its command was executed.
+    /// Returns the pid of a process, its start time in clock ticks since boot, and the time when its command was
+    /// executed.
     pub fn start_record(directory: &Path) -> Option<(i32, u64, Timestamp)> {
         let Running {
             process,
@@ -94,28 +95,29 @@ impl PlainProcesses {
         Some((process.pid, process.start_ticks, started_at))
     }
 
-    /// The exit code of a process and the time of its end, once the keeper has seen it.
+    /// The exit code of a process and the time of its end, once the keeper has recorded them.
     pub fn exit_record(directory: &Path) -> Option<(i32, Timestamp)> {
         let ended: Ended = bundle::read(directory, bundle::EXIT).ok()??;
         Some((ended.code?, ended.finished_at))
     }
 
-    /// Returns a socket that the keeper closes when the process is no longer its child. Fails if there is no keeper.
+    /// Returns a socket that the keeper closes when the process has ended, or at once if the keeper does not know the
+    /// process. Fails if there is no keeper.
     pub fn wait(&self, directory: &Path) -> io::Result<OwnedFd> {
         let state = File::open(&self.state)?;
-        let keeper = Wire::connect(&address(&state)?)?;
+        let keeper = Wire::connect(&socket_address(&state)?)?;
         keeper.send(&Request::Wait(directory.to_owned()), &[])?;
         Ok(keeper.into())
     }
 
-    fn connect_or_start(&self) -> io::Result<Wire> {
+    fn connect_or_start_keeper(&self) -> io::Result<Wire> {
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&self.state)?;
         let state = File::open(&self.state)?;
         state.lock()?;
-        let address = address(&state)?;
+        let address = socket_address(&state)?;
         if let Ok(keeper) = Wire::connect(&address) {
             return Ok(keeper);
         }
@@ -134,12 +136,13 @@ impl PlainProcesses {
 
 /// A short address for the keeper's socket, valid while the directory `state` is open. The socket's real path may
 /// exceed the limit of 107 bytes for an address.
-fn address(state: &File) -> io::Result<SocketAddrUnix> {
+fn socket_address(state: &File) -> io::Result<SocketAddrUnix> {
     let path = format!("/proc/self/fd/{}/{SOCKET}", state.as_raw_fd());
     Ok(SocketAddrUnix::new(path)?)
 }
 
-/// Executes the command in this directory. If that fails, reports the reason to the keeper.
+/// Replaces this helper process with the command that is stored in `directory`. If that fails, reports the reason to
+/// the keeper.
 pub(crate) fn become_process(directory: &Path) -> io::Result<()> {
     let keeper = Wire::from(rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?);
     let error = load_command(directory).map_or_else(|error| error, |mut command| command.exec());
@@ -166,6 +169,7 @@ fn load_command(directory: &Path) -> io::Result<Command> {
         }
     }
     for cgroup in description.cgroups {
+        // The pid 0 stands for the writing process.
         fs::write(cgroup.join("cgroup.procs"), "0")?;
     }
     Ok(command)

@@ -18,8 +18,9 @@ pub(crate) struct Process {
     pub(crate) start_ticks: u64,
 }
 
-/// The 22nd field of `/proc/<pid>/stat` (proc_pid_stat(5)). The command's name may contain any character, so fields
-/// are counted from the end of the name.
+/// Reads a process's start time, which is the 22nd field of `/proc/<pid>/stat` (proc_pid_stat(5)). The second field is
+/// the command's name and may contain any character. So the fields are counted from the third, which makes the index
+/// 19.
 fn start_ticks(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let (_, rest) = text.rsplit_once(") ")?;
@@ -39,12 +40,13 @@ pub(crate) fn kill_stopped_children(thread: &Path, command_line: &[u8]) {
     let children = fs::read_to_string(thread.join("children")).unwrap_or_default();
     for child in children.split_whitespace() {
         let read = |name: &str| fs::read(format!("/proc/{child}/{name}")).unwrap_or_default();
+        // In `stat`, the state follows the command's name. `T` means stopped.
         let is_stopped = String::from_utf8_lossy(&read("stat")).contains(") T ");
         if is_stopped
             && read("cmdline") == command_line
             && let Some(pid) = child.parse::<i32>().ok().and_then(Pid::from_raw)
         {
-            // A process that has ended is no error.
+            // Ignore the error: the process may have ended already.
             let _ = kill_process(pid, Signal::KILL);
         }
     }
@@ -67,7 +69,7 @@ impl Process {
         rustix::event::poll(&mut poll_fds, Some(&Timespec::default())) == Ok(0)
     }
 
-    /// Opens a pidfd of the process; an error if it has ended.
+    /// Opens a pidfd of the process. Fails if the process no longer exists.
     pub(crate) fn open(self) -> io::Result<OwnedFd> {
         let not_found = || io::Error::from(io::ErrorKind::NotFound);
         let pid = Pid::from_raw(self.pid).ok_or_else(not_found)?;
@@ -91,15 +93,15 @@ mod tests {
     fn only_a_stopped_child_with_that_command_line_is_killed() {
         let thread = fs::canonicalize("/proc/thread-self").unwrap();
         let start = |seconds: &str| Command::new("sleep").arg(seconds).spawn().unwrap();
-        let [mut stopped, mut other, mut running] = ["100", "101", "100"].map(start);
-        for child in [&stopped, &other] {
+        let [mut stopped_child, mut other_command, mut running_child] = ["100", "101", "100"].map(start);
+        for child in [&stopped_child, &other_command] {
             kill_process(Pid::from_child(child), Signal::STOP).unwrap();
         }
-        // Signals take a moment.
-        while stopped.try_wait().unwrap().is_none() {
+        // The stop signal takes effect after a delay, so repeat the call until the child has been killed.
+        while stopped_child.try_wait().unwrap().is_none() {
             kill_stopped_children(&thread, b"sleep\x00100\x00");
         }
-        for child in [&mut other, &mut running] {
+        for child in [&mut other_command, &mut running_child] {
             assert!(child.try_wait().unwrap().is_none());
             child.kill().unwrap();
             child.wait().unwrap();

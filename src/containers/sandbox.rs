@@ -27,7 +27,7 @@ const HOST_SHARED_MEMORY: &str = "/dev/shm";
 const DESCRIPTION_FILE: &str = "sandbox.json";
 /// The OOM score of a pause process, as in containerd. It is low because the pod ends if this process is killed.
 const PAUSE_OOM_SCORE: i32 = -998;
-/// In a network namespace of its own every user may listen on port 80 and ping, as under Docker.
+/// If a sandbox has its own network namespace, every user may ping and listen on low ports such as 80, as in Docker.
 const DEFAULT_SYSCTLS: [(&str, &str); 2] = [
     ("net.ipv4.ip_unprivileged_port_start", "0"),
     ("net.ipv4.ping_group_range", "0 65535"),
@@ -38,14 +38,14 @@ const DEFAULT_SYSCTLS: [(&str, &str); 2] = [
 pub struct SandboxDescription {
     /// The host name.
     pub hostname: String,
-    /// The host's network instead of one of its own.
+    /// Whether the sandbox uses the host's network namespace.
     pub host_network: bool,
-    /// The host's IPC instead of its own.
+    /// Whether the sandbox uses the host's IPC namespace.
     pub host_ipc: bool,
-    /// Its containers see each other's processes.
+    /// Whether the sandbox's containers see each other's processes.
     #[serde(default)]
     pub share_processes: bool,
-    /// Kernel settings of its network and IPC.
+    /// The sysctls to set in the sandbox's network and IPC namespaces.
     pub sysctls: BTreeMap<String, String>,
     /// Enables a user namespace. This is the host uid of root in the sandbox, and the start of a range of `users` ids
     /// that no other sandbox uses.
@@ -69,7 +69,8 @@ pub struct Sandbox {
 
 /// Messages between the agent and the helper that creates the namespaces, in this order.
 #[derive(Debug, Serialize, Deserialize)]
-enum Step {
+enum HelperMessage {
+    /// The agent asks for the namespaces of this sandbox.
     Make(SandboxDescription),
     /// The user namespace exists, but has no id mappings yet.
     Users,
@@ -83,15 +84,15 @@ enum Step {
 }
 
 impl Sandbox {
-    /// The file of its network namespace; `None` if it has the host's.
+    /// The file of the sandbox's network namespace; `None` if the sandbox uses the host's network.
     pub fn network(&self) -> Option<PathBuf> {
         Some(self.directory.join("net")).filter(|_| !self.description.host_network)
     }
 
-    /// The namespaces for the descriptions of its containers.
+    /// The value for `ContainerDescription::namespaces` that makes a container join this sandbox.
     pub fn namespaces(&self) -> Namespaces {
-        let join_or_host = |name: &str, host: bool| {
-            if host {
+        let join_or_host = |name: &str, uses_host: bool| {
+            if uses_host {
                 NamespaceChoice::Host
             } else {
                 NamespaceChoice::Join(self.directory.join(name))
@@ -100,7 +101,7 @@ impl Sandbox {
         Namespaces {
             network: join_or_host("net", self.description.host_network),
             ipc: join_or_host("ipc", self.description.host_ipc),
-            uts: join_or_host("uts", false),
+            uts: NamespaceChoice::Join(self.directory.join("uts")),
             pid: if self.description.share_processes {
                 NamespaceChoice::Join(self.directory.join("pid"))
             } else {
@@ -144,20 +145,21 @@ impl Sandbox {
         }
     }
 
-    fn set_up(&self, wire: &Wire, pid: u32) -> io::Result<()> {
-        wire.send(&Step::Make(self.description.clone()), &[])?;
-        let pause = loop {
+    /// Has the helper create the namespaces, then mounts them in the sandbox's directory.
+    fn set_up(&self, wire: &Wire, helper_pid: u32) -> io::Result<()> {
+        wire.send(&HelperMessage::Make(self.description.clone()), &[])?;
+        let pause_pid = loop {
             match wire.receive()? {
-                Some((Step::Users, _)) => {
+                Some((HelperMessage::Users, _)) => {
                     let first = self.description.first_user.unwrap_or_default();
                     let users = self.description.users;
                     for map in ["uid_map", "gid_map"] {
-                        fs::write(format!("/proc/{pid}/{map}"), format!("0 {first} {users}"))?;
+                        fs::write(format!("/proc/{helper_pid}/{map}"), format!("0 {first} {users}"))?;
                     }
-                    wire.send(&Step::UsersMapped, &[])?;
+                    wire.send(&HelperMessage::UsersMapped, &[])?;
                 }
-                Some((Step::Made(pause), _)) => break pause,
-                Some((Step::Failed(error), _)) => return Err(io::Error::other(error)),
+                Some((HelperMessage::Made(pause_pid), _)) => break pause_pid,
+                Some((HelperMessage::Failed(error), _)) => return Err(io::Error::other(error)),
                 other => return Err(io::Error::other(format!("the helper ended: {other:?}"))),
             }
         };
@@ -170,7 +172,7 @@ impl Sandbox {
             } else {
                 name
             };
-            mount_bind(format!("/proc/{pid}/ns/{proc_name}"), &file)?;
+            mount_bind(format!("/proc/{helper_pid}/ns/{proc_name}"), &file)?;
         }
         if !self.description.host_ipc {
             let shm_path = self.directory.join(SHARED_MEMORY);
@@ -178,11 +180,11 @@ impl Sandbox {
             let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
             mount("shm", &shm_path, "tmpfs", flags, c"mode=1777,size=65536k")?;
         }
-        if let Some(pause) = pause {
-            pause::record(&self.directory, pause)?;
+        if let Some(pause_pid) = pause_pid {
+            pause::record(&self.directory, pause_pid)?;
         }
         crate::bundle::write(&self.directory, DESCRIPTION_FILE, &self.description)?;
-        wire.send(&Step::Kept, &[])
+        wire.send(&HelperMessage::Kept, &[])
     }
 
     fn namespace_files(&self) -> impl Iterator<Item = &'static str> {
@@ -199,7 +201,7 @@ impl Sandbox {
             .map(|(name, _)| name)
     }
 
-    /// Reads a sandbox that was made earlier; `None` if it is not finished.
+    /// Reads an existing sandbox. Returns `None` if its creation was not completed.
     pub(crate) fn find(directory: PathBuf) -> io::Result<Option<Self>> {
         let description = crate::bundle::read(&directory, DESCRIPTION_FILE)?;
         Ok(description.map(|description| Self {
@@ -232,7 +234,7 @@ fn is_namespace(file: &Path) -> io::Result<bool> {
     Ok(rustix::fs::statfs(file)?.f_type as u64 == NSFS_MAGIC)
 }
 
-/// Removes the directory of a sandbox, finished or not.
+/// Removes the directory of a sandbox, even if its creation was not completed.
 pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     // After a reboot, the namespace is gone and the recorded pid may belong to another process.
     if is_namespace(&directory.join("pid")).unwrap_or(false) {
@@ -241,7 +243,7 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
     // Unmount `uts` first. If the agent is killed after that, `is_alive` is false, and the next agent removes the rest.
     for name in ["uts", "net", "ipc", "pid", "user", SHARED_MEMORY] {
         match unmount(directory.join(name), UnmountFlags::DETACH) {
-            // Never made, or never mounted.
+            // These errors mean that the file was never created or never mounted.
             Ok(()) | Err(rustix::io::Errno::NOENT | rustix::io::Errno::INVAL) => {}
             Err(error) => return Err(error.into()),
         }
@@ -256,12 +258,12 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
 /// `cgroup` is the parent cgroup of all containers.
 pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
     let wire: Wire = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?.into();
-    let Some((Step::Make(description), _)) = wire.receive()? else {
+    let Some((HelperMessage::Make(description), _)) = wire.receive()? else {
         return Ok(());
     };
     let create = || -> io::Result<Option<Child>> {
         if description.share_processes {
-            // The pause process inherits the cgroup and the OOM score. It must not end with the agent's service.
+            // The pause process inherits the cgroup and the OOM score. It must survive a stop of the agent's service.
             cgroup::leave_service_cgroup(cgroup)?;
             processes::set_oom_score(PAUSE_OOM_SCORE)?;
             // Create the pid namespace before the user namespace, so that the host's root owns it, as for a container.
@@ -271,17 +273,17 @@ pub(crate) fn hold_namespaces(cgroup: &str) -> io::Result<()> {
         let pause = description.share_processes.then(pause::start);
         pause.transpose()
     };
-    let (step, pause) = match create() {
+    let (message, pause) = match create() {
         Ok(pause) => {
             let pid = pause.as_ref().map(|pause| pause.id().cast_signed());
-            (Step::Made(pid), pause)
+            (HelperMessage::Made(pid), pause)
         }
-        Err(error) => (Step::Failed(error.to_string()), None),
+        Err(error) => (HelperMessage::Failed(error.to_string()), None),
     };
     // The agent answers or closes the connection when it has mounted the namespaces.
-    let answer = wire.send(&step, &[]).and_then(|()| wire.receive::<Step>());
+    let answer = wire.send(&message, &[]).and_then(|()| wire.receive::<HelperMessage>());
     if let Some(mut pause) = pause
-        && !matches!(answer, Ok(Some((Step::Kept, _))))
+        && !matches!(answer, Ok(Some((HelperMessage::Kept, _))))
     {
         pause.kill()?;
         pause.wait()?;
@@ -293,8 +295,8 @@ fn create_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Resul
     if description.first_user.is_some() {
         // The user namespace comes first, so that it owns the others: root in it may then change its own network.
         kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWUSER)?;
-        wire.send(&Step::Users, &[])?;
-        wire.receive::<Step>()?;
+        wire.send(&HelperMessage::Users, &[])?;
+        wire.receive::<HelperMessage>()?;
     }
     let mut flags = UnshareFlags::NEWUTS;
     flags.set(UnshareFlags::NEWNET, !description.host_network);
@@ -304,7 +306,7 @@ fn create_namespaces(description: &SandboxDescription, wire: &Wire) -> io::Resul
         crate::loopback::bring_up()?;
     }
     if description.first_user.is_some() {
-        // The kernel lets only root of the user namespace change `kernel.*`. On the host, that user has another id.
+        // The kernel lets only root of the user namespace change the `kernel.*` sysctls, so become that user.
         set_thread_res_gid(Gid::ROOT, Gid::ROOT, Gid::ROOT)?;
         set_thread_res_uid(Uid::ROOT, Uid::ROOT, Uid::ROOT)?;
     }

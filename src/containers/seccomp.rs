@@ -10,7 +10,7 @@ use kagero_system_calls::Instruction;
 
 use crate::oci::{Seccomp, SeccompAction, SeccompArgument, SeccompOperator, SeccompRule};
 
-/// `number name` lines of each processor family, from Linux's own tables.
+/// Linux's system call table for each architecture. Each line holds a call's number and its name.
 const X86_64: &str = include_str!("seccomp/x86_64.txt");
 const X86: &str = include_str!("seccomp/x86.txt");
 const AARCH64: &str = include_str!("seccomp/aarch64.txt");
@@ -56,8 +56,8 @@ const CALLS_BY_CAPABILITY: [(&[&str], &str); 14] = [
     (&["CAP_SYS_TTY_CONFIG"], "vhangup"),
 ];
 
-/// `clone`'s flags that make namespaces.
-const CLONE_NEW: u64 = 0x7E02_0000;
+/// All `CLONE_NEW…` flags of `clone`, which create namespaces.
+const CLONE_NAMESPACE_FLAGS: u64 = 0x7E02_0000;
 /// The socket family for connections from a virtual machine to its hypervisor.
 const AF_VSOCK: u64 = 40;
 /// The number of families of sockets in Linux 6.12.
@@ -81,7 +81,7 @@ fn rule(names: &[&str], action: SeccompAction, args: Vec<SeccompArgument>) -> Se
     }
 }
 
-fn argument(value: u64, op: SeccompOperator) -> SeccompArgument {
+fn first_argument_condition(value: u64, op: SeccompOperator) -> SeccompArgument {
     SeccompArgument {
         index: 0,
         value,
@@ -102,13 +102,13 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
     } else {
         (&["SCMP_ARCH_X86_64", "SCMP_ARCH_X86"], &[X86_64, X86])
     };
-    let mut allowed: Vec<&str> = tables
+    let mut allowed_calls: Vec<&str> = tables
         .iter()
         .flat_map(|text| parse_table(text))
         .map(|(_, name)| name)
         .collect();
-    allowed.sort_unstable();
-    allowed.dedup();
+    allowed_calls.sort_unstable();
+    allowed_calls.dedup();
     let is_refused = |name: &str| {
         REFUSED_CALLS
             .split_whitespace()
@@ -124,22 +124,22 @@ pub(crate) fn default_profile(capabilities: &[String]) -> Seccomp {
         matches!(name, "socket" | "personality")
             || (matches!(name, "clone" | "clone3") && !has_any(&["CAP_SYS_ADMIN"]))
     };
-    allowed.retain(|name| !is_refused(name) && !lacks_capability(name) && !is_conditional(name));
+    allowed_calls.retain(|name| !is_refused(name) && !lacks_capability(name) && !is_conditional(name));
 
     let allow = SeccompAction::Allow;
-    let mut rules = vec![rule(&allowed, allow, Vec::new())];
+    let mut rules = vec![rule(&allowed_calls, allow, Vec::new())];
     // Allow each family separately. The filter compares 64 bits but the kernel reads 32, so a "not equal" rule
     // could be bypassed.
     for family in (0..AF_MAX).filter(|family| *family != AF_VSOCK) {
-        let condition = argument(family, SeccompOperator::Equal);
+        let condition = first_argument_condition(family, SeccompOperator::Equal);
         rules.push(rule(&["socket"], allow, vec![condition]));
     }
-    for domain in PERSONALITIES {
-        let condition = argument(domain, SeccompOperator::Equal);
+    for personality in PERSONALITIES {
+        let condition = first_argument_condition(personality, SeccompOperator::Equal);
         rules.push(rule(&["personality"], allow, vec![condition]));
     }
     if !has_any(&["CAP_SYS_ADMIN"]) {
-        let no_namespaces = argument(CLONE_NEW, SeccompOperator::MaskedEqual);
+        let no_namespaces = first_argument_condition(CLONE_NAMESPACE_FLAGS, SeccompOperator::MaskedEqual);
         rules.push(rule(&["clone"], allow, vec![no_namespaces]));
         // A filter cannot read the flags of `clone3`, which are in memory. On ENOSYS, C libraries fall back to `clone`.
         let mut clone3 = rule(&["clone3"], SeccompAction::Errno, Vec::new());
@@ -168,7 +168,7 @@ pub enum SeccompError {
     Rules(String),
 }
 
-// What a filter's instructions are made of (`linux/bpf_common.h`, `linux/seccomp.h`, `linux/audit.h`).
+// The opcodes, input offsets and return values of a filter (`linux/bpf_common.h`, `linux/seccomp.h`, `linux/audit.h`).
 const LOAD: u16 = 0x20;
 const AND: u16 = 0x54;
 const JUMP: u16 = 0x05;
@@ -183,6 +183,7 @@ const KILL_PROCESS: u32 = 0x8000_0000;
 const RETURN_ERROR: u32 = 0x0005_0000;
 const ALLOW: u32 = 0x7fff_0000;
 
+/// A conditional jump skips `jump_true` instructions if its condition is true, and `jump_false` otherwise.
 fn instruction(code: u16, operand: u32, jump_true: u8, jump_false: u8) -> Instruction {
     Instruction {
         code,
@@ -200,11 +201,12 @@ fn return_instruction(action: SeccompAction, errno: Option<u32>) -> Instruction 
     instruction(RETURN, value, 0, 0)
 }
 
-/// The filter of a profile. Programs for processors that the profile does not name are killed.
+/// Compiles a profile into a filter. The filter kills programs whose architecture the profile does not name.
 pub(crate) fn compile(profile: &Seccomp) -> Result<Vec<Instruction>, SeccompError> {
     let mut program = vec![instruction(LOAD, ARCHITECTURE_OFFSET, 0, 0)];
     for architecture in &profile.architectures {
-        let (audit, table_text) = match architecture.as_str() {
+        // The numbers are the kernel's `AUDIT_ARCH_…` constants.
+        let (audit_arch, table_text) = match architecture.as_str() {
             "SCMP_ARCH_X86_64" => (0xc000_003e, X86_64),
             "SCMP_ARCH_X86" => (0x4000_0003, X86),
             "SCMP_ARCH_AARCH64" => (0xc000_00b7, AARCH64),
@@ -213,7 +215,7 @@ pub(crate) fn compile(profile: &Seccomp) -> Result<Vec<Instruction>, SeccompErro
         let block = compile_architecture(profile, table_text, architecture)?;
         let length =
             u32::try_from(block.len()).map_err(|_| SeccompError::Rules(architecture.clone()))?;
-        program.push(instruction(IF_EQUAL, audit, 1, 0));
+        program.push(instruction(IF_EQUAL, audit_arch, 1, 0));
         program.push(instruction(JUMP, length, 0, 0));
         program.extend(block);
     }
@@ -233,17 +235,17 @@ fn compile_architecture(
         }
     }
     let mut program = vec![instruction(LOAD, NUMBER_OFFSET, 0, 0)];
-    let mut allowed = Vec::new();
+    let mut allowed_calls = Vec::new();
     let mut last_number = 0;
     for (number, name) in parse_table(table_text) {
         last_number = last_number.max(number);
         match rules.get(name).map(Vec::as_slice) {
             None => {}
             Some([first, ..]) if first.args.is_empty() && first.action == SeccompAction::Allow => {
-                allowed.push(number);
+                allowed_calls.push(number);
             }
-            Some(conditions) => {
-                let block = compile_call(profile, conditions);
+            Some(call_rules) => {
+                let block = compile_call(profile, call_rules);
                 let length = block.len().try_into();
                 let length = length.map_err(|_| SeccompError::Rules(architecture.to_owned()))?;
                 program.push(instruction(IF_EQUAL, number, 0, length));
@@ -251,8 +253,8 @@ fn compile_architecture(
             }
         }
     }
-    allowed.sort_unstable();
-    for range in allowed.chunk_by(|one, next| next - one == 1) {
+    allowed_calls.sort_unstable();
+    for range in allowed_calls.chunk_by(|previous, next| next - previous == 1) {
         let (low, high) = (range[0], range[range.len() - 1]);
         program.push(instruction(IF_AT_LEAST, low, 0, 2));
         program.push(instruction(IF_GREATER, high, 1, 0));
@@ -268,7 +270,7 @@ fn compile_architecture(
     Ok(program)
 }
 
-/// The rules of one system call, each tried in turn.
+/// Compiles the rules of one system call. The filter tries them in order.
 fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
     let mut program = Vec::new();
     for rule in rules {
@@ -276,7 +278,7 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
         for argument in &rule.args {
             checks.extend(compile_argument(argument));
         }
-        // A failed check jumps past this rule's outcome, which is the rule's last instruction.
+        // A failed check jumps past the rule's last instruction, which returns the rule's action.
         let length = checks.len();
         for (index, check) in checks.iter_mut().enumerate() {
             let skip_count = u8::try_from(length - index).unwrap_or(u8::MAX);
@@ -300,28 +302,28 @@ fn compile_call(profile: &Seccomp, rules: &[&SeccompRule]) -> Vec<Instruction> {
 /// A placeholder for the jump to the end of the rule, until the rule's length is known.
 const JUMP_ON_MISMATCH: u8 = u8::MAX;
 
-/// Compares both halves of an argument.
+/// Compiles a condition on a 64-bit argument. BPF works on 32 bits, so the two halves are compared separately.
 fn compile_argument(argument: &SeccompArgument) -> Vec<Instruction> {
-    let low = ARGUMENTS_OFFSET + 8 * argument.index;
-    let high = low + 4;
+    let lower_offset = ARGUMENTS_OFFSET + 8 * argument.index;
+    let upper_offset = lower_offset + 4;
     let halves = |value: u64| ((value >> 32) as u32, (value & 0xffff_ffff) as u32);
     let load = |offset| instruction(LOAD, offset, 0, 0);
     match argument.op {
         SeccompOperator::Equal => {
             let (upper, lower) = halves(argument.value);
             vec![
-                load(high),
+                load(upper_offset),
                 instruction(IF_EQUAL, upper, 0, JUMP_ON_MISMATCH),
-                load(low),
+                load(lower_offset),
                 instruction(IF_EQUAL, lower, 0, JUMP_ON_MISMATCH),
             ]
         }
         SeccompOperator::NotEqual => {
             let (upper, lower) = halves(argument.value);
             vec![
-                load(high),
+                load(upper_offset),
                 instruction(IF_EQUAL, upper, 0, 2),
-                load(low),
+                load(lower_offset),
                 instruction(IF_EQUAL, lower, JUMP_ON_MISMATCH, 0),
             ]
         }
@@ -329,10 +331,10 @@ fn compile_argument(argument: &SeccompArgument) -> Vec<Instruction> {
             let ((mask_upper, mask_lower), (upper, lower)) =
                 (halves(argument.value), halves(argument.value_two));
             vec![
-                load(high),
+                load(upper_offset),
                 instruction(AND, mask_upper, 0, 0),
                 instruction(IF_EQUAL, upper, 0, JUMP_ON_MISMATCH),
-                load(low),
+                load(lower_offset),
                 instruction(AND, mask_lower, 0, 0),
                 instruction(IF_EQUAL, lower, 0, JUMP_ON_MISMATCH),
             ]

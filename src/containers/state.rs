@@ -15,9 +15,9 @@ pub struct ContainerInfo {
     pub state: State,
     /// Its current resource limits.
     pub resources: Resources,
-    /// The shared limits of its group, if it has one.
-    pub group: Option<Resources>,
-    /// From [`crate::ContainerDescription::labels`].
+    /// The limits that it shares with the other containers of its group (its pod), if it is in a group.
+    pub group_limits: Option<Resources>,
+    /// The labels that it was started with ([`crate::ContainerDescription::labels`]).
     pub labels: BTreeMap<String, String>,
 }
 

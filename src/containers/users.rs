@@ -23,8 +23,8 @@ pub enum UserError {
 }
 
 /// Finds `user[:group]`. Each part is a name or a number. A numeric user that is not in `/etc/passwd` is accepted, and
-/// its default group is 0.
-pub(crate) fn find(user_and_group: &str, passwd: &str, group: &str) -> Result<User, UserError> {
+/// its default group is 0. `passwd` and `group_file` are the contents of the image's `/etc/passwd` and `/etc/group`.
+pub(crate) fn find(user_and_group: &str, passwd: &str, group_file: &str) -> Result<User, UserError> {
     let (wanted_user, wanted_group) = match user_and_group.split_once(':') {
         Some((user, group)) => (user, Some(group).filter(|group| !group.is_empty())),
         None => (user_and_group, None),
@@ -34,24 +34,24 @@ pub(crate) fn find(user_and_group: &str, passwd: &str, group: &str) -> Result<Us
     } else {
         wanted_user
     };
-    let number: Option<u32> = wanted_user.parse().ok();
+    let numeric_uid: Option<u32> = wanted_user.parse().ok();
     let mut users = passwd.lines().filter_map(PasswdLine::parse);
     // Never look up a number as a name. An image could name its root user `1000`, and so bypass `runAsUser: 1000`.
-    let entry = match number {
+    let entry = match numeric_uid {
         Some(uid) => users.find(|line| line.uid == uid),
         None => users.find(|line| line.name == wanted_user),
     };
-    let uid = entry.as_ref().map(|line| line.uid).or(number);
+    let uid = entry.as_ref().map(|line| line.uid).or(numeric_uid);
     let uid = uid.ok_or_else(|| UserError::User(wanted_user.to_owned()))?;
     let gid = match wanted_group {
-        Some(name) => find_group(name, group)?,
+        Some(name) => find_group(name, group_file)?,
         None => entry.as_ref().map_or(0, |line| line.gid),
     };
     // The primary group is also a supplementary group, or file permissions that exclude this group could be bypassed
-    // (CVE-2022-36109). An explicit group replaces those of /etc/group, as under Docker.
+    // (CVE-2022-36109). If a group is given, the user's memberships in `/etc/group` are ignored, as in Docker.
     let mut additional_gids = vec![gid];
     if let (Some(line), None) = (&entry, wanted_group) {
-        additional_gids.extend(groups_of(line.name, group).filter(|other| *other != gid));
+        additional_gids.extend(groups_of(line.name, group_file).filter(|other| *other != gid));
     }
     let home = entry.map(|line| line.home).filter(|home| !home.is_empty());
     Ok(User {
@@ -83,9 +83,9 @@ impl<'a> PasswdLine<'a> {
     }
 }
 
-/// Lines of `/etc/group`: name, number, members.
-fn groups(text: &str) -> impl Iterator<Item = (&str, u32, &str)> {
-    text.lines().filter_map(|line| {
+/// Parses the lines of `/etc/group` into (name, gid, comma-separated members).
+fn parse_groups(group_file: &str) -> impl Iterator<Item = (&str, u32, &str)> {
+    group_file.lines().filter_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;
         let gid = fields.nth(1)?.parse().ok()?;
@@ -93,18 +93,18 @@ fn groups(text: &str) -> impl Iterator<Item = (&str, u32, &str)> {
     })
 }
 
-fn find_group(wanted: &str, text: &str) -> Result<u32, UserError> {
+fn find_group(wanted: &str, group_file: &str) -> Result<u32, UserError> {
     if let Ok(gid) = wanted.parse::<u32>() {
         return Ok(gid);
     }
-    let entry = groups(text).find(|(name, ..)| *name == wanted);
+    let entry = parse_groups(group_file).find(|(name, ..)| *name == wanted);
     let gid = entry.map(|(_, gid, _)| gid);
     gid.ok_or_else(|| UserError::Group(wanted.to_owned()))
 }
 
-fn groups_of<'a>(user: &'a str, text: &'a str) -> impl Iterator<Item = u32> + 'a {
+fn groups_of<'a>(user: &'a str, group_file: &'a str) -> impl Iterator<Item = u32> + 'a {
     let is_member = move |members: &str| members.split(',').any(|member| member == user);
-    groups(text)
+    parse_groups(group_file)
         .filter(move |(.., members)| is_member(members))
         .map(|(_, gid, _)| gid)
 }

@@ -1,4 +1,5 @@
-//! Messages between agent, keeper and helpers: JSON with open files, over a Unix socket of type `SOCK_SEQPACKET`.
+//! Messages between agent, keeper and helpers: JSON with attached file descriptors, over a Unix socket of type
+//! `SOCK_SEQPACKET`.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -71,44 +72,45 @@ impl Wire {
         if bytes.len() > MESSAGE_BYTES_MAX {
             return Err(io::ErrorKind::InvalidInput.into());
         }
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES_MAX))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(files)) {
+        let mut ancillary_space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES_MAX))];
+        let mut ancillary = SendAncillaryBuffer::new(&mut ancillary_space);
+        if !files.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(files)) {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let parts = [IoSlice::new(&bytes)];
-        rustix::net::sendmsg(&self.0, &parts, &mut control, SendFlags::NOSIGNAL)?;
+        rustix::net::sendmsg(&self.0, &parts, &mut ancillary, SendFlags::NOSIGNAL)?;
         Ok(())
     }
 
-    /// Waits for the next message; `None` once the other end is closed.
+    /// Waits for the next message, and returns it with its files. Returns `None` once the other end is closed.
     pub(crate) fn receive<T: DeserializeOwned>(&self) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES_MAX))];
-        let mut control = RecvAncillaryBuffer::new(&mut space);
+        let mut ancillary_space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FILES_MAX))];
+        let mut ancillary = RecvAncillaryBuffer::new(&mut ancillary_space);
         let mut bytes = vec![0; MESSAGE_BYTES_MAX];
-        let received = loop {
+        let length = loop {
             let mut parts = [IoSliceMut::new(&mut bytes)];
-            match rustix::net::recvmsg(&self.0, &mut parts, &mut control, RecvFlags::CMSG_CLOEXEC) {
+            match rustix::net::recvmsg(&self.0, &mut parts, &mut ancillary, RecvFlags::CMSG_CLOEXEC) {
                 Err(Errno::INTR) => {}
                 // The other end was closed with unread messages.
                 Err(Errno::CONNRESET) => return Ok(None),
                 other => break other?.bytes,
             }
         };
-        if received == 0 {
+        if length == 0 {
             return Ok(None);
         }
         let mut files = Vec::new();
-        for message in control.drain() {
-            if let RecvAncillaryMessage::ScmRights(received) = message {
-                files.extend(received);
+        for message in ancillary.drain() {
+            if let RecvAncillaryMessage::ScmRights(received_files) = message {
+                files.extend(received_files);
             }
         }
-        Ok(Some((serde_json::from_slice(&bytes[..received])?, files)))
+        Ok(Some((serde_json::from_slice(&bytes[..length])?, files)))
     }
 }
 
-/// Creates a keeper's listening socket. Replaces the file that an earlier keeper has left at this address.
+/// Creates a keeper's listening socket. First removes `file`, the socket file that an earlier keeper may have left.
+/// `address` must lead to the same file.
 pub(crate) fn listen(file: &Path, address: &SocketAddrUnix) -> io::Result<OwnedFd> {
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -2,7 +2,7 @@
 //!
 //! mimalloc returns free pages only during an allocation, and only once in 10,000 allocations that miss its fast path.
 //! An idle node allocates too rarely to reach that count. For example, after 120,000 objects had been created and
-//! deleted, a store and its cache still held 42 MB, although only 18 MB were in use.
+//! deleted, Kagero's state store and its cache still held 42 MB, although only 18 MB were in use.
 //!
 //! A direct call into mimalloc would need `unsafe`, so [`release_memory`] allocates until mimalloc returns its pages.
 
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 /// The number of allocations that always makes mimalloc return pages. mimalloc's threshold (`generic_collect`) is
 /// 10,000, and mimalloc checks the threshold every 1,000 allocations. All these allocations together take 0.3 ms.
-const ALLOCATIONS: usize = 11_000;
+const ALLOCATION_COUNT: usize = 11_000;
 /// The size of each allocation. It is too large for mimalloc's fast path (`MI_SMALL_SIZE_MAX`, 1 KiB).
 const ALLOCATION_BYTES: usize = 2 << 10;
 
@@ -22,7 +22,7 @@ const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Returns this thread's unused memory to the operating system.
 pub fn release_memory() {
-    for _ in 0..ALLOCATIONS {
+    for _ in 0..ALLOCATION_COUNT {
         black_box(Vec::<u8>::with_capacity(ALLOCATION_BYTES));
     }
 }

@@ -35,10 +35,11 @@ pub enum AuditLevel {
 pub struct AuditLog {
     /// Which requests are recorded.
     pub level: AuditLevel,
-    lines: SyncSender<String>,
+    queue: SyncSender<String>,
     /// The bytes of the queued lines.
     queued_bytes: Arc<AtomicUsize>,
-    dropped: Rc<Cell<u64>>,
+    /// The number of lines that were dropped since the last line that was queued.
+    dropped_lines: Rc<Cell<u64>>,
     /// The start of the current period, and the number of unauthenticated requests in it.
     anonymous_period: Rc<Cell<(Duration, u64)>>,
 }
@@ -50,13 +51,13 @@ impl AuditLog {
         reason = "the thread only writes queued lines, and the simulation has no audit log"
     )]
     pub fn new(level: AuditLevel, mut out: impl Write + Send + 'static) -> Self {
-        let (lines, receiver) = sync_channel::<String>(QUEUE_LINES_MAX);
+        let (queue, receiver) = sync_channel::<String>(QUEUE_LINES_MAX);
         let queued_bytes = Arc::new(AtomicUsize::new(0));
-        let bytes = queued_bytes.clone();
+        let byte_counter = queued_bytes.clone();
         std::thread::spawn(move || {
             for line in receiver {
-                bytes.fetch_sub(line.len(), Ordering::Relaxed);
-                // The pipe is closed, so the log has no reader any more.
+                byte_counter.fetch_sub(line.len(), Ordering::Relaxed);
+                // A write error means that the pipe is closed, so the log has no reader any more.
                 if out.write_all(line.as_bytes()).is_err() {
                     return;
                 }
@@ -64,9 +65,9 @@ impl AuditLog {
         });
         Self {
             level,
-            lines,
+            queue,
             queued_bytes,
-            dropped: Rc::default(),
+            dropped_lines: Rc::default(),
             anonymous_period: Rc::default(),
         }
     }
@@ -89,20 +90,20 @@ impl AuditLog {
 
     /// Queues a line. `line` must be a JSON object.
     pub fn write(&self, mut line: Value) {
-        let dropped = self.dropped.get();
-        if dropped > 0 {
-            line["missingBefore"] = json!(dropped);
+        let dropped_lines = self.dropped_lines.get();
+        if dropped_lines > 0 {
+            line["missingBefore"] = json!(dropped_lines);
         }
         let line = format!("{line}\n");
         let bytes = line.len();
         // Add the bytes before sending the line, because the writer thread may subtract them immediately.
         let queued_bytes = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         let fits_in_queue = queued_bytes + bytes <= QUEUE_BYTES_MAX;
-        let is_sent = fits_in_queue && self.lines.try_send(line).is_ok();
+        let is_sent = fits_in_queue && self.queue.try_send(line).is_ok();
         if !is_sent {
             self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
-        self.dropped.set(if is_sent { 0 } else { dropped + 1 });
+        self.dropped_lines.set(if is_sent { 0 } else { dropped_lines + 1 });
     }
 }
 
@@ -119,14 +120,18 @@ mod tests {
 
     use super::*;
 
-    /// A writer that accepts one line each time the test allows it.
-    struct SlowWriter(Receiver<()>, Sender<String>);
+    /// A writer that accepts one line each time the test sends a permit. Once the sender of the permits is dropped, the
+    /// writer accepts all lines.
+    struct SlowWriter {
+        permits: Receiver<()>,
+        sender: Sender<String>,
+    }
 
     impl Write for SlowWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let _ = self.0.recv();
+            let _ = self.permits.recv();
             let line = String::from_utf8_lossy(bytes).into_owned();
-            self.1.send(line).map_err(io::Error::other)?;
+            self.sender.send(line).map_err(io::Error::other)?;
             Ok(bytes.len())
         }
 
@@ -137,39 +142,39 @@ mod tests {
 
     #[test]
     fn the_log_reports_how_many_lines_were_dropped_for_a_slow_reader() {
-        let ((permit_sender, permits), (sender, written)) = (channel(), channel());
-        let log = AuditLog::new(AuditLevel::All, SlowWriter(permits, sender));
+        let ((permit_sender, permits), (sender, written_lines)) = (channel(), channel());
+        let log = AuditLog::new(AuditLevel::All, SlowWriter { permits, sender });
         // The writer thread takes at most one line from the queue, so 9 or 10 lines are dropped.
         let total = QUEUE_LINES_MAX + 10;
         (0..total).for_each(|number| log.write(json!({ "number": number })));
         drop(permit_sender);
-        let first = written.recv().unwrap();
+        let first = written_lines.recv().unwrap();
         assert_eq!(first, "{\"number\":0}\n");
-        let kept = 1 + written.iter().take(QUEUE_LINES_MAX - 1).count();
+        let kept_count = 1 + written_lines.iter().take(QUEUE_LINES_MAX - 1).count();
         // By now the queue has space again.
         log.write(json!({}));
-        let last = written
+        let last = written_lines
             .iter()
             .find(|line| line.contains("missing"))
             .unwrap();
         let last: Value = serde_json::from_str(&last).unwrap();
         let missing = last["missingBefore"].as_u64().unwrap() as usize;
         assert!(
-            (9..=10).contains(&missing) && kept + missing >= total - 1,
+            (9..=10).contains(&missing) && kept_count + missing >= total - 1,
             "{missing}"
         );
     }
 
     #[test]
     fn unauthenticated_clients_cannot_fill_the_log() {
-        let ((permit_sender, permits), (sender, written)) = (channel(), channel());
+        let ((permit_sender, permits), (sender, written_lines)) = (channel(), channel());
         drop(permit_sender);
-        let log = AuditLog::new(AuditLevel::All, SlowWriter(permits, sender));
+        let log = AuditLog::new(AuditLevel::All, SlowWriter { permits, sender });
         for _ in 0..ANONYMOUS_LINES_MAX + 7 {
             log.write_anonymous(json!({}), Duration::ZERO);
         }
         log.write_anonymous(json!({}), ANONYMOUS_PERIOD);
-        let last = written.iter().nth(ANONYMOUS_LINES_MAX as usize).unwrap();
+        let last = written_lines.iter().nth(ANONYMOUS_LINES_MAX as usize).unwrap();
         assert_eq!(last, "{\"strangersLeftOut\":7}\n");
     }
 }

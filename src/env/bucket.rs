@@ -77,7 +77,7 @@ pub struct Bucket {
 impl Bucket {
     /// Opens the store at a URL. Does not connect yet.
     pub fn open(text: &str) -> Result<Self, BucketError> {
-        // Variables that are not valid Unicode are skipped; they cannot be among [`VARIABLE_PREFIXES`].
+        // Skip variables that are not valid Unicode. The settings of an object store always are.
         let to_strings = |(name, value): (OsString, OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
@@ -132,14 +132,14 @@ impl Bucket {
             return Ok(());
         };
         let metadata = tokio::fs::metadata(folder).await;
-        let missing = |reason: &dyn std::fmt::Display| {
+        let missing_error = |reason: &dyn std::fmt::Display| {
             let reason = format!("the folder does not exist any more ({reason}); is it mounted?");
             self.error(operation, name, &reason)
         };
         match metadata {
             Ok(metadata) if metadata.is_dir() => Ok(()),
-            Ok(_) => Err(missing(&"no folder")),
-            Err(error) => Err(missing(&error)),
+            Ok(_) => Err(missing_error(&"no folder")),
+            Err(error) => Err(missing_error(&error)),
         }
     }
 }
@@ -181,8 +181,8 @@ impl Objects for Bucket {
                 format!("it has {bytes} bytes, more than the expected maximum of {bytes_max}");
             return Err(self.error("read", name, &reason));
         }
-        let read = response.bytes().await;
-        read.map(Some)
+        let body = response.bytes().await;
+        body.map(Some)
             .map_err(|error| self.error("read", name, &error))
     }
 
@@ -192,7 +192,7 @@ impl Objects for Bucket {
         let upload = upload.map_err(|error| self.error("write", name, &error))?;
         let mut parts = WriteMultipart::new_with_chunk_size(upload, PART_BYTES);
         let mut bytes = 0;
-        let sent = loop {
+        let result = loop {
             match pieces.next().await {
                 None => break Ok(()),
                 Some(Err(error)) => break Err(error.to_string()),
@@ -205,7 +205,7 @@ impl Objects for Bucket {
                 }
             }
         };
-        if let Err(reason) = sent {
+        if let Err(reason) = result {
             // If the abort fails, the uploaded parts remain, but they are not visible as an object. The store's
             // lifecycle rules remove the parts, if such rules are configured.
             if let Err(error) = parts.abort().await {
@@ -271,16 +271,16 @@ mod tests {
 
     #[test]
     fn a_url_must_name_a_folder_or_bucket() {
-        for good in [
+        for valid_url in [
             "file:///var/k",
             "s3://b",
             "s3://b/p",
             "az://c/p",
             "gs://b/p/q",
         ] {
-            parse(good).unwrap();
+            parse(valid_url).unwrap();
         }
-        for bad in [
+        for invalid_text in [
             "",
             "/var/k",
             "file://k",
@@ -289,8 +289,8 @@ mod tests {
             "s3:///p",
             "gs://b?x=y",
         ] {
-            let error = parse(bad).unwrap_err().to_string();
-            assert!(error.contains(&format!("`{bad}`")), "{error}");
+            let error = parse(invalid_text).unwrap_err().to_string();
+            assert!(error.contains(&format!("`{invalid_text}`")), "{error}");
         }
         let error = Bucket::open("file:///nowhere/at/all").err().unwrap();
         assert_eq!(error.to_string(), "no such folder: /nowhere/at/all");
@@ -360,8 +360,8 @@ mod tests {
     }
 
     /// Checks the guarantees that the archive (the cluster's backup) relies on. Most importantly, an object is never
-    /// overwritten. That is how only one node can claim the right to restore the cluster.
-    async fn assert_never_overwrites(bucket: &Bucket) {
+    /// overwritten. This ensures that only one node can claim the right to restore the cluster.
+    async fn assert_archive_guarantees(bucket: &Bucket) {
         let pieces = |text: &'static str| vec![Bytes::from_static(b"> "), text.into()];
         assert!(bucket.create("a/2", pieces("two")).await.unwrap());
         assert!(bucket.create("a/b/1", pieces("one")).await.unwrap());
@@ -381,17 +381,17 @@ mod tests {
     async fn an_object_in_a_folder_is_never_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("file://{}", folder.path().display());
-        assert_never_overwrites(&Bucket::open(&url).unwrap()).await;
+        assert_archive_guarantees(&Bucket::open(&url).unwrap()).await;
     }
 
     /// A client for the test server, with this access key.
-    fn client(server: &Server, key: &str) -> Bucket {
+    fn client(server: &Server, access_key_id: &str) -> Bucket {
         let endpoint = format!("http://{}", server.address());
         let variables = [
             ("AWS_ENDPOINT", endpoint.as_str()),
             ("AWS_ALLOW_HTTP", "true"),
             ("AWS_REGION", "nowhere-1"),
-            ("AWS_ACCESS_KEY_ID", key),
+            ("AWS_ACCESS_KEY_ID", access_key_id),
             ("AWS_SECRET_ACCESS_KEY", "secret"),
             ("UNRELATED_VARIABLE", "ignored"),
         ];
@@ -403,7 +403,7 @@ mod tests {
     async fn an_object_in_a_bucket_is_never_overwritten() {
         let server = Server::start("kept", "me");
         let bucket = client(&server, "me");
-        assert_never_overwrites(&bucket).await;
+        assert_archive_guarantees(&bucket).await;
         assert_eq!(
             server.keys(),
             ["one/a/b/1"],
@@ -414,12 +414,12 @@ mod tests {
     #[actix::test]
     async fn an_access_denied_error_names_the_bucket() {
         let server = Server::start("kept", "me");
-        let unauthorized = client(&server, "somebody");
+        let unauthorized_client = client(&server, "somebody");
         let results = [
-            unauthorized.create("a", vec![Bytes::new()]).await.err(),
-            unauthorized.read("a", 9).await.err(),
-            unauthorized.list("a/").await.err(),
-            unauthorized.delete("a").await.err(),
+            unauthorized_client.create("a", vec![Bytes::new()]).await.err(),
+            unauthorized_client.read("a", 9).await.err(),
+            unauthorized_client.list("a/").await.err(),
+            unauthorized_client.delete("a").await.err(),
         ];
         for error in results {
             let error = error.unwrap().to_string();

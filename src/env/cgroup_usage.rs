@@ -16,11 +16,11 @@ pub(super) fn read_v1(cpuacct: &Path, memory: &Path) -> Option<Usage> {
 }
 
 /// Reads cgroup v2.
-pub(super) fn read_v2(group: &Path) -> Option<Usage> {
-    let stat = fs::read_to_string(group.join("cpu.stat")).ok()?;
+pub(super) fn read_v2(cgroup_dir: &Path) -> Option<Usage> {
+    let stat = fs::read_to_string(cgroup_dir.join("cpu.stat")).ok()?;
     Some(Usage {
-        cpu_nanos: field(&stat, "usage_usec")? * 1_000,
-        memory_bytes: working_set(group, "memory.current", "inactive_file")?,
+        cpu_nanos: parse_field(&stat, "usage_usec")? * 1_000,
+        memory_bytes: working_set(cgroup_dir, "memory.current", "inactive_file")?,
     })
 }
 
@@ -29,11 +29,11 @@ fn working_set(dir: &Path, usage_file: &str, inactive_field: &str) -> Option<u64
     let used = fs::read_to_string(dir.join(usage_file)).ok()?;
     let used: u64 = used.trim().parse().ok()?;
     let stat = fs::read_to_string(dir.join("memory.stat")).ok()?;
-    Some(used.saturating_sub(field(&stat, inactive_field).unwrap_or(0)))
+    Some(used.saturating_sub(parse_field(&stat, inactive_field).unwrap_or(0)))
 }
 
 /// The number after `name` in a file with lines of the form `name number`.
-pub(super) fn field(text: &str, name: &str) -> Option<u64> {
+pub(super) fn parse_field(text: &str, name: &str) -> Option<u64> {
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
     lines.find(|(key, _)| *key == name)?.1.trim().parse().ok()
 }

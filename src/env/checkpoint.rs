@@ -1,7 +1,7 @@
 //! [`Checkpoint`]: stores a few bytes that the node can read again after its process restarts.
 //!
-//! The bytes need not survive a reboot. [`FileCheckpoint`] writes them to the run directory, which should be a tmpfs,
-//! so that nothing is written to a disk.
+//! The bytes need not survive a reboot. [`FileCheckpoint`] writes them to the node's directory for runtime files, which
+//! should be a tmpfs, so that nothing is written to a disk.
 
 use std::fs;
 use std::io;
@@ -33,9 +33,9 @@ impl Checkpoint for FileCheckpoint {
         if let Some(folder) = self.path.parent() {
             fs::create_dir_all(folder)?;
         }
-        let temporary = self.path.with_extension("tmp");
-        fs::write(&temporary, bytes)?;
-        fs::rename(temporary, &self.path)
+        let temporary_path = self.path.with_extension("tmp");
+        fs::write(&temporary_path, bytes)?;
+        fs::rename(temporary_path, &self.path)
     }
 
     fn get(&self) -> Option<Vec<u8>> {

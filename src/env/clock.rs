@@ -52,7 +52,8 @@ impl Clock for SystemClock {
         jiff::Timestamp::now()
     }
 
-    /// Tests may move tokio's clock forward. The result then follows tokio's clock instead of the kernel's clock.
+    /// Returns the larger of the kernel's uptime and the uptime according to tokio's clock, which tests may move
+    /// forward.
     fn since_boot(&self) -> Duration {
         read_uptime().max(self.uptime_at_origin + self.now())
     }

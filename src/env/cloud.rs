@@ -32,7 +32,7 @@ pub const POOL_TAG: &str = "kagero-pool";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// The machine will be terminated.
-    Ends {
+    Termination {
         /// Time left, according to the cloud; zero if it may happen at any moment.
         within: Duration,
     },
@@ -48,8 +48,8 @@ pub enum InstanceStatus {
     /// The machine is running, or its processes may resume (for example after hibernation).
     Exists,
     /// The machine was stopped, so none of its processes will ever send a message again.
-    Gone,
-    /// The machine no longer exists. As with `Gone`, its processes have ended. The machine can never be started again.
+    Stopped,
+    /// The machine no longer exists. As with `Stopped`, its processes have ended. The machine can never be started again.
     Deleted,
 }
 
@@ -58,14 +58,14 @@ impl InstanceStatus {
     fn of(power: Option<Power>) -> Self {
         match power {
             None | Some(Power::Awaited | Power::Placeholder) => Self::Deleted,
-            Some(Power::Off) => Self::Gone,
+            Some(Power::Off) => Self::Stopped,
             Some(Power::On | Power::Stopping) => Self::Exists,
         }
     }
 
-    /// Whether the processes of this boot of the machine have ended permanently.
+    /// Whether the processes that ran on the machine have ended permanently.
     pub fn is_dead(self) -> bool {
-        matches!(self, Self::Gone | Self::Deleted)
+        matches!(self, Self::Stopped | Self::Deleted)
     }
 }
 
@@ -82,19 +82,20 @@ pub trait Cloud {
     /// The status of a machine. `machine_id` and `boot_id` are the ids that the machine's node was started with. No
     /// supported cloud uses `boot_id`, so a machine that was stopped and started again counts as `Exists`.
     ///
-    /// This method is only called for members that do not respond. If a voter's machine is gone, the voter is replaced
-    /// at once. Recovery after the loss of a majority also counts that voter as dead.
+    /// This method is only called for members that do not respond. If a voter's machine is stopped or deleted, the
+    /// voter is replaced at once. Recovery after the loss of a majority also counts that voter as dead.
     async fn instance_status(
         &self,
         machine_id: &str,
         boot_id: &str,
     ) -> Result<InstanceStatus, CloudError>;
-    /// Acknowledges a termination notice once nothing runs here any more. The cloud may then terminate the machine at
-    /// once.
+    /// Acknowledges a termination notice once no pod runs on this machine any more. The cloud may then terminate the
+    /// machine at once.
     async fn acknowledge(&self) -> Result<(), CloudError> {
         Ok(())
     }
-    /// Registry credentials from this machine's identity, if the host is one of this cloud's own registries.
+    /// Uses this machine's identity to get credentials for a registry. Returns `None` if the host is not one of this
+    /// cloud's own registries.
     async fn registry_login(&self, _host: &str) -> Result<Option<RegistryLogin>, CloudError> {
         Ok(None)
     }
@@ -102,8 +103,9 @@ pub trait Cloud {
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
         Ok(None)
     }
-    /// Starts a stopped machine, or grows the machine's scale set by one. If the scale set was already grown but has not
-    /// created the machine, reports the reason. May take a minute, until the cloud knows whether it has capacity.
+    /// Starts a stopped machine, or grows the machine's scale set by one. If the scale set was already grown but has
+    /// not created the machine, reports the reason. The call may take a minute, because it waits until the cloud knows
+    /// whether it has capacity.
     async fn start(&self, _: &Machine) -> Result<Started, CloudError> {
         Err(CloudError("starting machines is not supported".to_owned()))
     }

@@ -17,14 +17,14 @@ use kagero::env::network::Network;
 
 use super::load::{LocalFuture, Store};
 
-/// API path of the load's ConfigMaps.
-const PATH: &str = "/api/v1/namespaces/default/configmaps";
+/// API path of the ConfigMaps that the benchmark writes and reads.
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 /// Connections to one node. A request uses an idle connection or opens a new connection.
 pub struct Api {
     address: String,
     network: Rc<dyn Network>,
-    idle: RefCell<Vec<SendRequest<Full<Bytes>>>>,
+    idle_connections: RefCell<Vec<SendRequest<Full<Bytes>>>>,
 }
 
 impl Api {
@@ -33,13 +33,14 @@ impl Api {
         Self {
             network,
             address: address.to_owned(),
-            idle: RefCell::default(),
+            idle_connections: RefCell::default(),
         }
     }
 
+    /// Takes an idle connection, or opens a new one.
     async fn connection(&self) -> Result<SendRequest<Full<Bytes>>> {
-        if let Some(idle) = self.idle.borrow_mut().pop() {
-            return Ok(idle);
+        if let Some(connection) = self.idle_connections.borrow_mut().pop() {
+            return Ok(connection);
         }
         let stream = self.network.connect(&self.address).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
@@ -51,17 +52,17 @@ impl Api {
         Ok(sender)
     }
 
-    /// Sends a request; returns its answer's code and body.
+    /// Sends a request. Returns the status code and the body of the response.
     pub async fn request(&self, method: &str, path: &str, body: Bytes) -> Result<(u16, Bytes)> {
         let mut connection = self.connection().await?;
         let response = self.send(&mut connection, method, path, body).await?;
         let status = response.status().as_u16();
         let body = response.into_body().collect().await?.to_bytes();
-        self.idle.borrow_mut().push(connection);
+        self.idle_connections.borrow_mut().push(connection);
         Ok((status, body))
     }
 
-    /// Sends a GET whose answer does not end, on a connection of its own.
+    /// Sends a GET whose response never ends, such as a watch. The connection is not reused afterwards.
     pub async fn open_stream(&self, path: &str) -> Result<Incoming> {
         let mut connection = self.connection().await?;
         let response = self
@@ -105,7 +106,7 @@ impl Api {
     }
 }
 
-/// Turns a key of the load into a name that Kubernetes allows.
+/// Turns a key of the benchmark into an object name that Kubernetes allows.
 fn object_name(key: &str) -> String {
     key.replace('/', "-")
 }
@@ -114,7 +115,7 @@ impl Store for Api {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let name = object_name(&key);
-            // A ConfigMap contains text. The base64 of 3/4 of the bytes is as long as the value.
+            // A ConfigMap contains text. Base64 adds a third, so encode only 3/4 of the value to keep its length.
             let text =
                 base64::engine::general_purpose::STANDARD.encode(&value[..value.len() * 3 / 4]);
             let body = format!(
@@ -122,10 +123,10 @@ impl Store for Api {
             );
             let body = Bytes::from(body);
             let (status, response_body) = self
-                .request("PUT", &format!("{PATH}/{name}"), body.clone())
+                .request("PUT", &format!("{CONFIG_MAPS}/{name}"), body.clone())
                 .await?;
             if status == 404 {
-                let (status, response_body) = self.request("POST", PATH, body).await?;
+                let (status, response_body) = self.request("POST", CONFIG_MAPS, body).await?;
                 ensure!(
                     status == 201,
                     "{status}: {}",
@@ -144,7 +145,7 @@ impl Store for Api {
 
     fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
-            let path = format!("{PATH}/{}", object_name(&key));
+            let path = format!("{CONFIG_MAPS}/{}", object_name(&key));
             let (status, response_body) = self.request("GET", &path, Bytes::new()).await?;
             ensure!(
                 status == 200,

@@ -19,15 +19,15 @@ use tokio::time::{Instant, sleep};
 
 use super::api::Api;
 use super::etcd::Etcd;
-use super::frames::Frames;
+use super::frames::MemberClient;
 
-/// All processes must run, and one of them lead, within this time.
+/// A new cluster must have a leader within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of members of a cluster.
 const MEMBERS: usize = 3;
-/// `_SC_CLK_TCK` of Linux on all current architectures.
+/// The unit of the CPU times in `/proc`: Linux's `_SC_CLK_TCK`, which is the same on all current architectures.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Running processes, which are killed when this is dropped.
@@ -37,7 +37,7 @@ pub struct Cluster {
     pub client_addresses: Vec<String>,
     /// How clients connect.
     network: Rc<dyn Network>,
-    _files: TempDir,
+    _temp_dir: TempDir,
 }
 
 impl Drop for Cluster {
@@ -50,7 +50,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Free loopback addresses (the system does not give a port twice in a short time).
+/// Returns free loopback addresses. They stay free for a while, because the kernel does not reuse a port at once.
 async fn free_addresses(count: usize) -> Result<Vec<String>> {
     let mut listeners = Vec::new();
     for _ in 0..count {
@@ -60,12 +60,14 @@ async fn free_addresses(count: usize) -> Result<Vec<String>> {
     addresses.collect()
 }
 
-/// The program that is measured.
+/// A command for the program that is measured: the executable in the variable `KAGERO`, or else the one that Cargo
+/// built.
 fn kagero() -> Command {
     let built = env!("CARGO_BIN_EXE_kagero").into();
     Command::new(std::env::var_os("KAGERO").unwrap_or(built))
 }
 
+/// Runs a command, which must succeed, and returns its standard output.
 fn checked_stdout(command: &mut Command) -> Result<Vec<u8>> {
     let output = command.output()?;
     ensure!(
@@ -76,6 +78,7 @@ fn checked_stdout(command: &mut Command) -> Result<Vec<u8>> {
     Ok(output.stdout)
 }
 
+/// Starts a command, and redirects all its output to the file `log`.
 fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
     let log = fs::File::create(log)?;
     command
@@ -89,28 +92,28 @@ fn spawn(command: &mut Command, log: &Path) -> Result<Child> {
 impl Cluster {
     /// Starts three members that run only the replicated store. Each member is a process of this benchmark's executable.
     pub async fn start_members() -> Result<Self> {
-        let (contacts, client_addresses, files) = (
+        let (contacts, client_addresses, temp_dir) = (
             free_addresses(MEMBERS).await?,
             free_addresses(MEMBERS).await?,
             tmpfs_dir()?,
         );
-        let members = (0..MEMBERS).map(|at| {
+        let members = (0..MEMBERS).map(|index| {
             let mut command = Command::new(std::env::current_exe()?);
             command
                 .args([
                     "--member",
-                    &(at + 1).to_string(),
+                    &(index + 1).to_string(),
                     "--door",
-                    &client_addresses[at],
+                    &client_addresses[index],
                 ])
                 .args(["--contacts", &contacts.join(",")]);
-            spawn(&mut command, &files.path().join(format!("m{at}.log")))
+            spawn(&mut command, &temp_dir.path().join(format!("m{index}.log")))
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             client_addresses,
             network: Rc::new(Tcp),
-            _files: files,
+            _temp_dir: temp_dir,
         })
     }
 
@@ -151,56 +154,56 @@ impl Cluster {
     }
 
     async fn start_nodes_with(secret: Option<&Path>) -> Result<Self> {
-        let (peers, client_addresses, files) = (
+        let (peers, client_addresses, temp_dir) = (
             free_addresses(MEMBERS).await?,
             free_addresses(MEMBERS).await?,
             tmpfs_dir()?,
         );
-        let members = (0..MEMBERS).map(|at| {
-            let name = format!("n{}", at + 1);
+        let members = (0..MEMBERS).map(|index| {
+            let name = format!("n{}", index + 1);
             let mut command = kagero();
             command
                 .args(["run", "--name", &name, "--runtime", "process"])
-                .args(["--listen", &peers[at], "--api", &client_addresses[at]])
+                .args(["--listen", &peers[index], "--api", &client_addresses[index]])
                 .args(["--seeds", &peers.join(",")])
                 .arg("--run-dir")
-                .arg(files.path().join(format!("{name}.run")))
+                .arg(temp_dir.path().join(format!("{name}.run")))
                 .arg("--data-dir")
-                .arg(files.path().join(format!("{name}.data")));
+                .arg(temp_dir.path().join(format!("{name}.data")));
             if let Some(secret) = secret {
-                let secret_copy = files.path().join(format!("{name}.secret"));
+                let secret_copy = temp_dir.path().join(format!("{name}.secret"));
                 fs::copy(secret, &secret_copy)?;
                 command.arg("--secret").arg(secret_copy);
             }
-            spawn(&mut command, &files.path().join(format!("{name}.log")))
+            spawn(&mut command, &temp_dir.path().join(format!("{name}.log")))
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             client_addresses,
             network: Rc::new(Tcp),
-            _files: files,
+            _temp_dir: temp_dir,
         })
     }
 
     /// Starts three members of etcd, with their data in memory.
     pub async fn start_etcd() -> Result<Self> {
-        let (peers, client_addresses, files) = (
+        let (peers, client_addresses, temp_dir) = (
             free_addresses(MEMBERS).await?,
             free_addresses(MEMBERS).await?,
             tmpfs_dir()?,
         );
-        let initial: Vec<String> = (0..MEMBERS)
-            .map(|at| format!("e{at}=http://{}", peers[at]))
+        let initial_cluster: Vec<String> = (0..MEMBERS)
+            .map(|index| format!("e{index}=http://{}", peers[index]))
             .collect();
-        let members = (0..MEMBERS).map(|at| {
+        let members = (0..MEMBERS).map(|index| {
             let (peer, client_address) = (
-                format!("http://{}", peers[at]),
-                format!("http://{}", client_addresses[at]),
+                format!("http://{}", peers[index]),
+                format!("http://{}", client_addresses[index]),
             );
             let mut command = Command::new("etcd");
             command
-                .args(["--name", &format!("e{at}"), "--data-dir"])
-                .arg(files.path().join(format!("e{at}")))
+                .args(["--name", &format!("e{index}"), "--data-dir"])
+                .arg(temp_dir.path().join(format!("e{index}")))
                 .args([
                     "--listen-peer-urls",
                     &peer,
@@ -215,18 +218,18 @@ impl Cluster {
                 ])
                 .args([
                     "--initial-cluster",
-                    &initial.join(","),
+                    &initial_cluster.join(","),
                     "--log-level",
                     "warn",
                 ])
                 .args(["--quota-backend-bytes", &(8_u64 << 30).to_string()]);
-            spawn(&mut command, &files.path().join(format!("e{at}.log")))
+            spawn(&mut command, &temp_dir.path().join(format!("e{index}.log")))
         });
         Ok(Self {
             members: members.collect::<Result<_>>()?,
             client_addresses,
             network: Rc::new(Tcp),
-            _files: files,
+            _temp_dir: temp_dir,
         })
     }
 
@@ -236,12 +239,12 @@ impl Cluster {
         for member in &self.members {
             let stat = fs::read_to_string(format!("/proc/{}/stat", member.id()))
                 .context("a member has ended; did another process kill it?")?;
-            // The fields after the command's name, which may contain anything: state is field 3, utime 14, stime 15.
-            let rest = stat
+            // Skip the command's name, which may contain spaces. After the name, utime has index 11 and stime index 12.
+            let after_name = stat
                 .rsplit_once(')')
                 .context("/proc/PID/stat has no command name")?
                 .1;
-            let fields: Vec<&str> = rest.split_whitespace().collect();
+            let fields: Vec<&str> = after_name.split_whitespace().collect();
             ticks += fields[11].parse::<u64>()? + fields[12].parse::<u64>()?;
         }
         Ok(ticks as f64 / TICKS_PER_SECOND)
@@ -267,18 +270,18 @@ impl Cluster {
     }
 
     /// Waits for a leader; returns its client address.
-    pub async fn wait_for_leader(&self, kind: Kind) -> Result<String> {
+    pub async fn wait_for_leader(&self, kind: ClusterKind) -> Result<String> {
         let deadline = Instant::now() + READY_TIMEOUT;
         while Instant::now() < deadline {
             for client_address in &self.client_addresses {
                 let is_leader = match kind {
-                    Kind::Members => {
-                        async { Frames::connect(client_address).await?.is_leader().await }.await
+                    ClusterKind::Members => {
+                        async { MemberClient::connect(client_address).await?.is_leader().await }.await
                     }
-                    Kind::Etcd => {
+                    ClusterKind::Etcd => {
                         async { Etcd::connect(client_address).await?.is_leader().await }.await
                     }
-                    Kind::Nodes => self.api(client_address).is_leader().await,
+                    ClusterKind::Nodes => self.api(client_address).is_leader().await,
                 };
                 // An error means that this member is not ready yet.
                 if is_leader.unwrap_or(false) {
@@ -293,16 +296,16 @@ impl Cluster {
 
 /// The kind of cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Only the replicated store.
+pub enum ClusterKind {
+    /// Kagero's replicated store alone: see `member.rs`.
     Members,
-    /// The whole program.
+    /// Complete Kagero nodes.
     Nodes,
     /// etcd.
     Etcd,
 }
 
-/// A temporary directory in memory.
+/// Creates a temporary directory in memory.
 fn tmpfs_dir() -> Result<TempDir> {
     tempfile::Builder::new()
         .prefix("kagero-bench-")

@@ -1,7 +1,7 @@
 //! [`Etcd`]: a client of etcd's v3 API, i.e. gRPC over one HTTP/2 connection, with four handwritten messages.
 //!
-//! It uses no gRPC library, so that its CPU time, on the same cores as the store, is comparable with the other
-//! clients'. The requests have only a few protobuf fields. Field numbers: etcd 3.4, `rpc.proto`.
+//! The client shares the CPU cores with the store. It uses no gRPC library, so that it needs about as much CPU time as
+//! the other clients. The protobuf field numbers are from `rpc.proto` of etcd 3.4.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -16,12 +16,12 @@ use super::load::{LocalFuture, Store};
 
 /// Flow-control window; large, so that it does not limit the store.
 const WINDOW_BYTES: u32 = 16 << 20;
-/// A gRPC message's header: compression flag and length.
+/// Size of the prefix of a gRPC message: one byte for the compression flag and four bytes for the length.
 const PREFIX_BYTES: usize = 5;
 
-/// One connection.
+/// One connection to a member of etcd.
 pub struct Etcd {
-    requests: SendRequest<Bytes>,
+    request_sender: SendRequest<Bytes>,
     address: String,
 }
 
@@ -34,7 +34,7 @@ impl Etcd {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = tokio::net::TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let (requests, connection) = h2::client::Builder::new()
+        let (request_sender, connection) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .max_concurrent_reset_streams(16)
@@ -46,30 +46,33 @@ impl Etcd {
             }
         });
         let address = address.to_owned();
-        Ok(Self { requests, address })
+        Ok(Self { request_sender, address })
     }
 
-    async fn open(&self, path: &str) -> Result<(h2::client::ResponseFuture, SendStream<Bytes>)> {
+    /// Starts a gRPC call. Returns the future response, and the stream for the request's messages.
+    async fn open_call(&self, path: &str) -> Result<(h2::client::ResponseFuture, SendStream<Bytes>)> {
         let request = Request::post(format!("http://{}{path}", self.address))
             .header("content-type", "application/grpc")
             .header("te", "trailers")
             .body(())?;
-        let mut ready = self.requests.clone().ready().await?;
-        Ok(ready.send_request(request, false)?)
+        let mut sender = self.request_sender.clone().ready().await?;
+        let end_of_stream = false;
+        Ok(sender.send_request(request, end_of_stream)?)
     }
 
     /// Sends one message and returns the answer.
     async fn call(&self, path: &str, message: &[u8]) -> Result<Bytes> {
-        let (response, mut body) = self.open(path).await?;
-        body.send_data(add_grpc_prefix(message), true)?;
-        let mut received = response.await?.into_body();
+        let (response, mut body) = self.open_call(path).await?;
+        let end_of_stream = true;
+        body.send_data(add_grpc_prefix(message), end_of_stream)?;
+        let mut response_body = response.await?.into_body();
         let mut answer = BytesMut::new();
-        while let Some(data) = received.data().await {
+        while let Some(data) = response_body.data().await {
             let data = data?;
-            received.flow_control().release_capacity(data.len())?;
+            response_body.flow_control().release_capacity(data.len())?;
             answer.extend_from_slice(&data);
         }
-        let trailers = received
+        let trailers = response_body
             .trailers()
             .await?
             .context("the gRPC response has no trailers")?;
@@ -84,7 +87,7 @@ impl Etcd {
     /// leader's id and field 1 is the header. Field 2 of the header is the member's id.
     pub async fn is_leader(&self) -> Result<bool> {
         let answer = self.call("/etcdserverpb.Maintenance/Status", &[]).await?;
-        let (mut own_id, mut leader) = (0, 0);
+        let (mut own_id, mut leader_id) = (0, 0);
         for field in parse_fields(&answer)? {
             match field {
                 (1, Field::Bytes(header)) => {
@@ -94,11 +97,11 @@ impl Etcd {
                         }
                     }
                 }
-                (4, Field::Number(id)) => leader = id,
+                (4, Field::Number(id)) => leader_id = id,
                 _ => {}
             }
         }
-        Ok(leader != 0 && own_id == leader)
+        Ok(leader_id != 0 && own_id == leader_id)
     }
 }
 
@@ -107,8 +110,8 @@ impl Store for Etcd {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             let mut message = BytesMut::with_capacity(key.len() + value.len() + 16);
-            put_bytes(&mut message, 1, key.as_bytes());
-            put_bytes(&mut message, 2, &value);
+            put_bytes_field(&mut message, 1, key.as_bytes());
+            put_bytes_field(&mut message, 2, &value);
             self.call("/etcdserverpb.KV/Put", &message).await.map(drop)
         })
     }
@@ -118,7 +121,7 @@ impl Store for Etcd {
     fn get(&self, key: String) -> LocalFuture<'_, usize> {
         Box::pin(async move {
             let mut message = BytesMut::new();
-            put_bytes(&mut message, 1, key.as_bytes());
+            put_bytes_field(&mut message, 1, key.as_bytes());
             let answer = self.call("/etcdserverpb.KV/Range", &message).await?;
             for field in parse_fields(&answer)? {
                 if let (2, Field::Bytes(pair)) = field {
@@ -137,20 +140,22 @@ impl Store for Etcd {
     /// field 2 is `range_end`. In `WatchResponse`, field 11 holds the events.
     fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
-            let (response, mut body) = self.open("/etcdserverpb.Watch/Watch").await?;
-            let mut create = BytesMut::new();
-            put_bytes(&mut create, 1, b"bench/");
-            put_bytes(&mut create, 2, b"bench0");
+            let (response, mut body) = self.open_call("/etcdserverpb.Watch/Watch").await?;
+            let mut create_request = BytesMut::new();
+            // `0` follows `/` in ASCII, so this range has all keys that begin with `bench/`.
+            put_bytes_field(&mut create_request, 1, b"bench/");
+            put_bytes_field(&mut create_request, 2, b"bench0");
             let mut message = BytesMut::new();
-            put_bytes(&mut message, 1, &create);
+            put_bytes_field(&mut message, 1, &create_request);
+            let end_of_stream = false;
             for _ in 0..watches {
-                body.send_data(add_grpc_prefix(&message), false)?;
+                body.send_data(add_grpc_prefix(&message), end_of_stream)?;
             }
-            let received = response.await?.into_body();
+            let response_body = response.await?.into_body();
             tokio::task::spawn_local(async move {
                 // The stream ends when its sending half is dropped.
                 let _body = body;
-                if let Err(error) = count_events(received, &event_count).await {
+                if let Err(error) = count_events(response_body, &event_count).await {
                     eprintln!("etcd's watch ended: {error}");
                 }
             });
@@ -159,11 +164,12 @@ impl Store for Etcd {
     }
 }
 
-async fn count_events(mut received: RecvStream, event_count: &Cell<u64>) -> Result<()> {
+/// Reads `WatchResponse` messages, and adds the number of their events (field 11) to `event_count`.
+async fn count_events(mut response_body: RecvStream, event_count: &Cell<u64>) -> Result<()> {
     let mut buffer = BytesMut::new();
-    while let Some(data) = received.data().await {
+    while let Some(data) = response_body.data().await {
         let data = data?;
-        received.flow_control().release_capacity(data.len())?;
+        response_body.flow_control().release_capacity(data.len())?;
         buffer.extend_from_slice(&data);
         while let Some(message) = next_message(&mut buffer) {
             let events = parse_fields(&message)?
@@ -175,6 +181,7 @@ async fn count_events(mut received: RecvStream, event_count: &Cell<u64>) -> Resu
     Ok(())
 }
 
+/// Removes the first gRPC message from the buffer, if the message is complete.
 fn next_message(buffer: &mut BytesMut) -> Option<Bytes> {
     let header = buffer.get(..PREFIX_BYTES)?;
     let length = u32::from_be_bytes([header[1], header[2], header[3], header[4]]) as usize;
@@ -193,7 +200,8 @@ fn add_grpc_prefix(message: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-fn put_bytes(out: &mut BytesMut, number: u8, bytes: &[u8]) {
+/// Appends a protobuf field of wire type 2: the tag, the length as a varint, and the bytes.
+fn put_bytes_field(out: &mut BytesMut, number: u8, bytes: &[u8]) {
     out.put_u8(number << 3 | 2);
     let mut length = bytes.len();
     while length >= 0x80 {
@@ -213,9 +221,10 @@ enum Field {
 /// All fields of a message, with their numbers.
 fn parse_fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
     let mut rest = message.clone();
-    let mut found = Vec::new();
+    let mut fields = Vec::new();
     while rest.has_remaining() {
         let tag = read_varint(&mut rest)?;
+        // The lowest three bits of a tag are the wire type. The other bits are the field's number.
         let value = match tag & 7 {
             0 => Field::Number(read_varint(&mut rest)?),
             2 => {
@@ -223,11 +232,11 @@ fn parse_fields(message: &Bytes) -> Result<Vec<(u64, Field)>> {
                 ensure!(length <= rest.len(), "a field is truncated");
                 Field::Bytes(rest.split_to(length))
             }
-            kind => anyhow::bail!("unsupported wire type {kind}"),
+            wire_type => anyhow::bail!("unsupported wire type {wire_type}"),
         };
-        found.push((tag >> 3, value));
+        fields.push((tag >> 3, value));
     }
-    Ok(found)
+    Ok(fields)
 }
 
 fn read_varint(rest: &mut Bytes) -> Result<u64> {

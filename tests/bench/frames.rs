@@ -1,4 +1,5 @@
-//! [`Frames`]: a client of the benchmark's own members, with many requests in flight on one connection.
+//! [`MemberClient`]: a client of the store members in `member.rs`. It sends requests as frames, and can have many
+//! requests in flight on one connection.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,21 +15,23 @@ use tokio::sync::oneshot;
 use super::load::{LocalFuture, Store};
 use super::member::{Answer, Reply, Request, RequestKind};
 
-/// One connection.
-pub struct Frames {
+/// One connection to a member.
+pub struct MemberClient {
     outbox: Outbox<Request>,
     pending: Rc<RefCell<Pending>>,
 }
 
-/// Requests without an answer.
+/// The state that a client shares with the task that receives its replies.
 #[derive(Default)]
 struct Pending {
-    next_id: u64,
-    waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
+    last_id: u64,
+    /// One sender for each request that has no answer yet, by request id.
+    answer_senders: BTreeMap<u64, oneshot::Sender<Answer>>,
+    /// Counts the changes that the watches of this connection receive.
     event_count: Option<Rc<Cell<u64>>>,
 }
 
-impl Frames {
+impl MemberClient {
     /// Connects to a member's client address.
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = Tcp.connect(address).await?;
@@ -42,9 +45,9 @@ impl Frames {
         let (sender, answer) = oneshot::channel();
         let id = {
             let mut pending = self.pending.borrow_mut();
-            pending.next_id += 1;
-            let id = pending.next_id;
-            pending.waiting.insert(id, sender);
+            pending.last_id += 1;
+            let id = pending.last_id;
+            pending.answer_senders.insert(id, sender);
             id
         };
         self.outbox.send(&Request { id, ask })?;
@@ -66,19 +69,19 @@ impl Frames {
 async fn receive_replies(mut inbox: Inbox<Reply>, pending: Rc<RefCell<Pending>>) {
     while let Some(Ok(Reply { id, answer })) = inbox.next().await {
         if matches!(answer, Answer::Changed(..)) {
-            if let Some(seen) = &pending.borrow().event_count {
-                seen.set(seen.get() + 1);
+            if let Some(event_count) = &pending.borrow().event_count {
+                event_count.set(event_count.get() + 1);
             }
-        } else if let Some(waiting) = pending.borrow_mut().waiting.remove(&id) {
-            // The benchmark's round may have ended.
-            drop(waiting.send(answer));
+        } else if let Some(sender) = pending.borrow_mut().answer_senders.remove(&id) {
+            // The receiver is gone if the benchmark's round has ended.
+            drop(sender.send(answer));
         }
     }
     // Dropping the senders tells all pending requests that no answer will come.
-    pending.borrow_mut().waiting.clear();
+    pending.borrow_mut().answer_senders.clear();
 }
 
-impl Store for Frames {
+impl Store for MemberClient {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()> {
         Box::pin(async move {
             match self.send_request(RequestKind::Put(key, value)).await? {
@@ -97,9 +100,9 @@ impl Store for Frames {
         })
     }
 
-    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
+    fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()> {
         Box::pin(async move {
-            self.pending.borrow_mut().event_count = Some(seen);
+            self.pending.borrow_mut().event_count = Some(event_count);
             for _ in 0..watches {
                 match self.send_request(RequestKind::Watch).await? {
                     Answer::Watching => {}

@@ -1,4 +1,4 @@
-//! The load, which is the same for every store: a fixed number of requests in flight, and its results.
+//! Generates the same load for every store, with a fixed number of requests in flight, and collects the results.
 //!
 //! The loop is closed: a new request starts when another ends. So the results are throughput and latency at a given
 //! concurrency, not latency at a given request rate.
@@ -14,8 +14,8 @@ use anyhow::Result;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-/// Number of different values.
-const STREAM_BYTES: usize = 1 << 16;
+/// Number of different values. Each value begins at a different offset in one random buffer.
+const DISTINCT_VALUES: usize = 1 << 16;
 
 /// A future that stays on this thread.
 pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T>> + 'a>>;
@@ -26,8 +26,8 @@ pub trait Store {
     fn put(&self, key: String, value: Bytes) -> LocalFuture<'_, ()>;
     /// Reads a value linearizably; returns its length.
     fn get(&self, key: String) -> LocalFuture<'_, usize>;
-    /// Opens this many watches of all keys. Each change that one of them receives adds 1 to `seen`.
-    fn watch(&self, watches: usize, seen: Rc<Cell<u64>>) -> LocalFuture<'_, ()>;
+    /// Opens this many watches of all keys. Each change that one of them receives adds 1 to `event_count`.
+    fn watch(&self, watches: usize, event_count: Rc<Cell<u64>>) -> LocalFuture<'_, ()>;
 }
 
 /// The kind of request.
@@ -43,11 +43,11 @@ pub enum RequestType {
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// Number of finished requests.
-    pub done: u64,
+    pub request_count: u64,
     /// Duration of the round.
-    pub took: Duration,
+    pub elapsed: Duration,
     /// Duration of each request in microseconds, unordered.
-    pub micros: Vec<u32>,
+    pub latencies_micros: Vec<u32>,
 }
 
 /// The keys and values of the load.
@@ -60,19 +60,22 @@ pub struct Dataset {
 }
 
 impl Dataset {
-    /// The key for request number `turn`. The order looks random, covers all keys evenly, and is the same for every store.
-    pub fn key(&self, turn: u64) -> String {
-        let hash = turn.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
+    /// The key for a request. The order of the keys looks random, covers all keys evenly, and is the same for every
+    /// store.
+    pub fn key(&self, request_number: u64) -> String {
+        // Fibonacci hashing: the factor is 2^64 divided by the golden ratio.
+        let hash = request_number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         format!("bench/key/{:010}", hash % self.keys)
     }
 
-    /// The value for request number `turn`. It is a slice of one random buffer, so it costs no time to create, and no
+    /// The value for a request. The value is a slice of one random buffer, so it costs no time to create, and no
     /// store can compress it.
-    pub fn value(&self, turn: u64) -> Bytes {
-        static STREAM: OnceLock<Bytes> = OnceLock::new();
-        let stream = STREAM.get_or_init(|| {
+    pub fn value(&self, request_number: u64) -> Bytes {
+        static RANDOM_BYTES: OnceLock<Bytes> = OnceLock::new();
+        let random_bytes = RANDOM_BYTES.get_or_init(|| {
+            // A xorshift random number generator.
             let mut state = 1_u64;
-            let bytes = (0..self.value_bytes + STREAM_BYTES).map(|_| {
+            let bytes = (0..self.value_bytes + DISTINCT_VALUES).map(|_| {
                 state ^= state << 13;
                 state ^= state >> 7;
                 state ^= state << 17;
@@ -80,13 +83,13 @@ impl Dataset {
             });
             bytes.collect()
         });
-        let start = turn as usize % STREAM_BYTES;
-        stream.slice(start..start + self.value_bytes)
+        let start = request_number as usize % DISTINCT_VALUES;
+        random_bytes.slice(start..start + self.value_bytes)
     }
 }
 
 /// Keeps `outstanding` requests in flight over the connections for the given time.
-pub async fn drive(
+pub async fn run_load(
     connections: &[Rc<dyn Store>],
     request_type: RequestType,
     dataset: Dataset,
@@ -95,16 +98,16 @@ pub async fn drive(
 ) -> Result<Outcome> {
     let started_at = Instant::now();
     let deadline = started_at + duration;
-    let turns = Rc::new(Cell::new(0_u64));
-    let micros = Rc::new(RefCell::new(Vec::new()));
+    let next_number = Rc::new(Cell::new(0_u64));
+    let latencies_micros = Rc::new(RefCell::new(Vec::new()));
     let mut runners = Vec::new();
     for runner in 0..outstanding {
         let store = connections[runner % connections.len()].clone();
-        let (turns, micros) = (turns.clone(), micros.clone());
+        let (next_number, latencies_micros) = (next_number.clone(), latencies_micros.clone());
         runners.push(tokio::task::spawn_local(async move {
             while Instant::now() < deadline {
-                let turn = turns.replace(turns.get() + 1);
-                let (key, value) = (dataset.key(turn), dataset.value(turn));
+                let request_number = next_number.replace(next_number.get() + 1);
+                let (key, value) = (dataset.key(request_number), dataset.value(request_number));
                 let sent_at = Instant::now();
                 match request_type {
                     RequestType::Put => store.put(key, value).await?,
@@ -113,7 +116,7 @@ pub async fn drive(
                         anyhow::ensure!(bytes == dataset.value_bytes, "a value of {bytes} bytes");
                     }
                 }
-                micros
+                latencies_micros
                     .borrow_mut()
                     .push(sent_at.elapsed().as_micros() as u32);
             }
@@ -123,18 +126,18 @@ pub async fn drive(
     for runner in runners {
         runner.await??;
     }
-    let micros = micros.take();
+    let latencies_micros = latencies_micros.take();
     Ok(Outcome {
-        done: micros.len() as u64,
-        took: started_at.elapsed(),
-        micros,
+        request_count: latencies_micros.len() as u64,
+        elapsed: started_at.elapsed(),
+        latencies_micros,
     })
 }
 
 /// Writes every key once, so that reads find a value.
 pub async fn fill(store: &dyn Store, dataset: Dataset) -> Result<()> {
     for key in 0..dataset.keys {
-        // `Dataset::key` would need many turns to reach every key.
+        // Do not use `Dataset::key`: its random order would need many requests to reach every key.
         let name = format!("bench/key/{key:010}");
         store.put(name, dataset.value(key)).await?;
     }
@@ -144,21 +147,21 @@ pub async fn fill(store: &dyn Store, dataset: Dataset) -> Result<()> {
 impl Outcome {
     /// Requests per second.
     pub fn rate(&self) -> f64 {
-        self.done as f64 / self.took.as_secs_f64()
+        self.request_count as f64 / self.elapsed.as_secs_f64()
     }
 
     /// The time in microseconds within which this share of the requests ended.
     pub fn percentile(&self, quantile: f64) -> u32 {
-        let mut sorted = self.micros.clone();
+        let mut sorted = self.latencies_micros.clone();
         sorted.sort_unstable();
-        let at = ((sorted.len() as f64 * quantile) as usize).min(sorted.len().saturating_sub(1));
-        sorted.get(at).copied().unwrap_or(0)
+        let index = ((sorted.len() as f64 * quantile) as usize).min(sorted.len().saturating_sub(1));
+        sorted.get(index).copied().unwrap_or(0)
     }
 
     /// Adds the results of another round.
     pub fn merge(&mut self, other: Self) {
-        self.done += other.done;
-        self.took += other.took;
-        self.micros.extend(other.micros);
+        self.request_count += other.request_count;
+        self.elapsed += other.elapsed;
+        self.latencies_micros.extend(other.latencies_micros);
     }
 }

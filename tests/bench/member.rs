@@ -1,4 +1,5 @@
-//! A member of the benchmark's own cluster: the shipped Raft peer, store and peer transport, and a server for the load.
+//! A member of the benchmark's own cluster: Kagero's real Raft peer, store and peer transport, and a server for the
+//! benchmark's requests.
 //!
 //! It has no Kubernetes API, no scheduler and no agent, because it is compared with etcd, which has none of them
 //! either. Clients may have many requests in flight on one connection.
@@ -34,7 +35,7 @@ const CLUSTER: ClusterId = ClusterId {
     epoch: 0,
 };
 
-/// A request of the load.
+/// A request of the benchmark's client.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Request {
     /// Unique on the connection.
@@ -46,13 +47,13 @@ pub struct Request {
 /// The kinds of requests.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RequestKind {
-    /// Whether this member leads, with a complete view.
+    /// Asks whether this member is the leader and has applied all committed writes.
     Leads,
     /// Writes a value; answered when it is committed and applied on the leader.
     Put(String, Bytes),
     /// Reads a value linearizably.
     Get(String),
-    /// Sends every later change, with this request's id.
+    /// Opens a watch. The member then sends every change as a reply with this request's id.
     Watch,
 }
 
@@ -68,13 +69,13 @@ pub struct Reply {
 /// The kinds of answers.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
-    /// To `Leads`.
+    /// The answer to `Leads`.
     Leads(bool),
-    /// To `Put`: the revision.
+    /// The answer to `Put`: the revision of the write.
     Put(u64),
-    /// To `Get`.
+    /// The answer to `Get`: the value, if the key exists.
     Found(Option<Bytes>),
-    /// To `Watch`: the watch is open.
+    /// The answer to `Watch`: the watch is open.
     Watching,
     /// A change: key, revision, value.
     Changed(String, u64, Bytes),
@@ -92,7 +93,7 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
     let mut peer_listener = network.listen(address).await?;
     let mut client_listener = network.listen(client_address).await?;
     let clock: Rc<dyn Clock> = Rc::new(SystemClock::new());
-    let hub = Hub::default().start();
+    let hub = WatchHub::default().start();
     let id = PeerId(member_id);
     let introduction = PeerIntroduction {
         id,
@@ -117,8 +118,8 @@ pub async fn serve(member_id: u64, contacts: &[String], client_address: &str) ->
     });
     loop {
         tokio::select! {
-            dialled = peer_listener.accept() => {
-                tokio::task::spawn_local(receive_from_peer(dialled?.0, peer.clone()));
+            accepted = peer_listener.accept() => {
+                tokio::task::spawn_local(receive_from_peer(accepted?.0, peer.clone()));
             }
             accepted = client_listener.accept() => {
                 let (outbox, inbox) = frames::open(accepted?.0);
@@ -176,7 +177,7 @@ async fn serve_client(
     outbox: Outbox<Reply>,
     mut inbox: Inbox<Request>,
     peer: Addr<RaftPeer>,
-    hub: Addr<Hub>,
+    hub: Addr<WatchHub>,
 ) {
     let outbox = Rc::new(outbox);
     while let Some(Ok(Request { id, ask })) = inbox.next().await {
@@ -189,13 +190,13 @@ async fn serve_client(
                 RequestKind::Watch => watch(&hub, id, outbox.clone()).await,
             };
             let answer = answer.unwrap_or_else(Answer::Failed);
-            // If this fails, the load has ended.
+            // If this fails, the client has disconnected.
             drop(outbox.send(&Reply { id, answer }));
         });
     }
 }
 
-async fn is_leader(hub: &Addr<Hub>) -> Result<Answer, String> {
+async fn is_leader(hub: &Addr<WatchHub>) -> Result<Answer, String> {
     let leads = hub.send(Leads).await.map_err(|e| e.to_string())?;
     Ok(Answer::Leads(leads))
 }
@@ -229,7 +230,7 @@ async fn get(peer: &Addr<RaftPeer>, key: &str) -> Result<Answer, String> {
 }
 
 /// Opens a watch, which lasts as long as the connection.
-async fn watch(hub: &Addr<Hub>, id: u64, outbox: Rc<Outbox<Reply>>) -> Result<Answer, String> {
+async fn watch(hub: &Addr<WatchHub>, id: u64, outbox: Rc<Outbox<Reply>>) -> Result<Answer, String> {
     let (sender, mut batches) = mpsc::channel::<Arc<Vec<Event>>>(WATCH_BATCHES_MAX);
     let subscribed = hub.send(Subscribe(sender)).await;
     subscribed.map_err(|error| error.to_string())?;
@@ -251,9 +252,10 @@ async fn watch(hub: &Addr<Hub>, id: u64, outbox: Rc<Outbox<Reply>>) -> Result<An
     Ok(Answer::Watching)
 }
 
-/// Forwards changes to the watchers.
+/// Receives what the Raft peer publishes. Forwards the changes to the watchers, and remembers whether this member
+/// leads.
 #[derive(Default)]
-struct Hub {
+struct WatchHub {
     leads: bool,
     watchers: Vec<mpsc::Sender<Arc<Vec<Event>>>>,
 }
@@ -268,11 +270,11 @@ struct Subscribe(mpsc::Sender<Arc<Vec<Event>>>);
 #[rtype(result = "bool")]
 struct Leads;
 
-impl Actor for Hub {
+impl Actor for WatchHub {
     type Context = Context<Self>;
 }
 
-impl Handler<Leads> for Hub {
+impl Handler<Leads> for WatchHub {
     type Result = bool;
 
     fn handle(&mut self, _: Leads, _: &mut Self::Context) -> bool {
@@ -280,7 +282,7 @@ impl Handler<Leads> for Hub {
     }
 }
 
-impl Handler<Subscribe> for Hub {
+impl Handler<Subscribe> for WatchHub {
     type Result = ();
 
     fn handle(&mut self, Subscribe(watcher): Subscribe, _: &mut Self::Context) {
@@ -288,7 +290,7 @@ impl Handler<Subscribe> for Hub {
     }
 }
 
-impl Handler<Published> for Hub {
+impl Handler<Published> for WatchHub {
     type Result = ();
 
     fn handle(&mut self, published: Published, _: &mut Self::Context) {
@@ -296,7 +298,7 @@ impl Handler<Published> for Hub {
         if published.events.is_empty() {
             return;
         }
-        // A watcher that is too slow loses its watch, as in the product; the load then counts too few changes.
+        // A watcher that is too slow loses its watch, as in Kagero itself. The benchmark then counts too few changes.
         self.watchers
             .retain(|watcher| watcher.try_send(published.events.clone()).is_ok());
     }

@@ -1,6 +1,7 @@
 //! Measures how many pods per second the scheduler's core assigns to nodes, without writes to the store.
 //!
-//! `cargo bench -p kagero-core`. The figures include what the leader does to remember each placement.
+//! Run it with `cargo bench -p kagero-core`. The figures include the time that the leader needs to record each
+//! placement.
 
 #![allow(clippy::print_stdout, reason = "it prints its figures")]
 
@@ -21,9 +22,9 @@ use serde_json::{Value, json};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Nodes in the cluster, in ten zones.
-const NODES: [usize; 2] = [500, 5_000];
-/// Pods that the cluster has in the end, for each node.
+/// The cluster sizes that are measured. The nodes are spread over ten zones.
+const NODE_COUNTS: [usize; 2] = [500, 5_000];
+/// Average number of pods on a node after all pods are placed.
 const PODS_PER_NODE: usize = 30;
 /// Maximum number of pods whose placement is measured. The other pods are placed beforehand, without constraints.
 const MEASURED_MAX: usize = 15_000;
@@ -39,7 +40,7 @@ enum Constraints {
     Apart,
 }
 
-/// Prints how fast each kind of pods is placed, by the size of the cluster.
+/// Prints the scheduling rate for each kind of constraints, Deployment size and cluster size.
 fn main() -> Result<()> {
     println!("pods a second; {PODS_PER_NODE} pods a node, {PODS_PER_PLAN_MAX} at most in one plan");
     for (constraints, replicas) in [
@@ -52,7 +53,7 @@ fn main() -> Result<()> {
         (Constraints::Apart, 10),
         (Constraints::Apart, 1),
     ] {
-        for nodes in NODES {
+        for nodes in NODE_COUNTS {
             let rate = measure_rate(nodes, constraints, replicas)?;
             println!(
                 "{nodes:>5} nodes, {constraints:?}, Deployments of {replicas:>3} pods: {rate:>8.0}"
@@ -62,27 +63,29 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn measure_rate(size: usize, constraints: Constraints, replicas: usize) -> Result<f64> {
-    let cache = cache_with_nodes(size)?;
+/// Returns the number of pods that are placed per second. Each Deployment has `replicas` pods.
+fn measure_rate(node_count: usize, constraints: Constraints, replicas: usize) -> Result<f64> {
+    let cache = cache_with_nodes(node_count)?;
     let mut cluster = Cluster::of(&cache);
-    let pods = size * PODS_PER_NODE;
+    let pods = node_count * PODS_PER_NODE;
     // Measure only the last tenth of the pods, so that every cluster is nearly full during the measurement.
-    let measured = (pods / 10).min(MEASURED_MAX);
-    let preplaced = pods - measured;
+    let measured_pods = (pods / 10).min(MEASURED_MAX);
+    let preplaced_pods = pods - measured_pods;
     schedule_pods(
         &mut cluster,
         &cache,
         Constraints::Simple,
         100,
-        preplaced,
+        preplaced_pods,
         "before",
     )?;
     #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
-    let started = Instant::now();
-    schedule_pods(&mut cluster, &cache, constraints, replicas, measured, "app")?;
-    Ok(measured as f64 / started.elapsed().as_secs_f64())
+    let started_at = Instant::now();
+    schedule_pods(&mut cluster, &cache, constraints, replicas, measured_pods, "app")?;
+    Ok(measured_pods as f64 / started_at.elapsed().as_secs_f64())
 }
 
+/// Creates `pods` pods, in Deployments of `replicas` pods whose names begin with `name`, and places them in `cluster`.
 fn schedule_pods(
     cluster: &mut Cluster,
     cache: &Cache,
@@ -95,8 +98,8 @@ fn schedule_pods(
     let new_pods = (0..pods / replicas).flat_map(|app| {
         let app = format!("{name}-{app}");
         let template = pod(&app, constraints);
-        (0..replicas).map(move |at| {
-            let (mut pod, name) = (template.clone(), format!("{app}-{at}"));
+        (0..replicas).map(move |index| {
+            let (mut pod, name) = (template.clone(), format!("{app}-{index}"));
             pod.metadata.name = Some(name.clone());
             (ObjectKey::new("default", name), Arc::new(pod))
         })
@@ -112,18 +115,18 @@ fn schedule_pods(
         let plan = plan(&cluster.with_storage(cache), &pending, &mut entropy);
         ensure!(plan.unschedulable.is_empty(), "{:?}", plan.unschedulable[0]);
         for binding in plan.bindings {
-            let at = pending.iter().position(|(key, _)| *key == binding.pod);
-            let (key, pod) = pending.swap_remove(at.expect("only these pods were planned"));
+            let index = pending.iter().position(|(key, _)| *key == binding.pod);
+            let (key, pod) = pending.swap_remove(index.expect("only these pods were planned"));
             cluster.assume(key, &pod, &binding.node);
         }
     }
     Ok(())
 }
 
-fn cache_with_nodes(size: usize) -> Result<Cache> {
-    let node = |at: usize| {
-        let name = format!("node-{at:04}");
-        let labels = json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": format!("zone-{}", at % 10)});
+fn cache_with_nodes(node_count: usize) -> Result<Cache> {
+    let node = |index: usize| {
+        let name = format!("node-{index:04}");
+        let labels = json!({"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": format!("zone-{}", index % 10)});
         let node = json!({
             "metadata": {"name": name, "labels": labels},
             "status": {
@@ -145,7 +148,7 @@ fn cache_with_nodes(size: usize) -> Result<Cache> {
         time_ms: 0,
         transaction: Transaction {
             compare: Vec::new(),
-            operations: (0..size).map(node).collect(),
+            operations: (0..node_count).map(node).collect(),
         },
     });
     let (cache, unreadable) = Cache::fill(&store.view());
@@ -155,18 +158,18 @@ fn cache_with_nodes(size: usize) -> Result<Cache> {
 
 fn pod(app: &str, constraints: Constraints) -> Pod {
     let selector = json!({"matchLabels": {"app": app}});
-    let term = json!({"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"});
+    let affinity_term = json!({"labelSelector": selector, "topologyKey": "kubernetes.io/hostname"});
     let affinity = match constraints {
         Constraints::Simple => Value::Null,
         Constraints::Spread => {
             json!({"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
-            [{"weight": 100, "podAffinityTerm": term}]}})
+            [{"weight": 100, "podAffinityTerm": affinity_term}]}})
         }
         Constraints::Apart => {
-            json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}})
+            json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [affinity_term]}})
         }
     };
-    let zones = json!([{"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone",
+    let zone_spread = json!([{"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone",
         "whenUnsatisfiable": "DoNotSchedule", "labelSelector": selector}]);
     let requests = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
     let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": app, "uid": app, "controller": true});
@@ -175,7 +178,7 @@ fn pod(app: &str, constraints: Constraints) -> Pod {
         "spec": {
             "containers": [{"name": "c", "resources": requests}],
             "affinity": affinity,
-            "topologySpreadConstraints": if constraints == Constraints::Simple { Value::Null } else { zones },
+            "topologySpreadConstraints": if constraints == Constraints::Simple { Value::Null } else { zone_spread },
         },
     });
     serde_json::from_value(pod).expect("the JSON is a valid pod")

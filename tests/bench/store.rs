@@ -20,10 +20,10 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 
-use cluster::{Cluster, Kind};
+use cluster::{Cluster, ClusterKind};
 use etcd::Etcd;
-use frames::Frames;
-use load::{Dataset, Outcome, RequestType, Store, drive, fill};
+use frames::MemberClient;
+use load::{Dataset, Outcome, RequestType, Store, run_load, fill};
 
 /// The allocator of the shipped program.
 #[global_allocator]
@@ -92,7 +92,7 @@ struct Args {
     bench: bool,
 }
 
-/// A running cluster with its clients.
+/// A cluster that is measured, with the connections to its leader.
 struct Subject {
     name: &'static str,
     cluster: Cluster,
@@ -102,7 +102,9 @@ struct Subject {
 /// The results of one measurement of one store, over all rounds.
 #[derive(Default)]
 struct Measurements {
-    all: Outcome,
+    /// The outcomes of all rounds together.
+    combined: Outcome,
+    /// The requests per second of each round.
     rates: Vec<f64>,
     cpu_seconds: f64,
 }
@@ -112,16 +114,16 @@ impl Measurements {
     async fn add_round(
         &mut self,
         subject: &Subject,
-        work: RequestType,
+        request_type: RequestType,
         dataset: Dataset,
         outstanding: usize,
         duration: Duration,
     ) -> Result<()> {
-        let before = subject.cluster.cpu_seconds()?;
-        let outcome = drive(&subject.connections, work, dataset, outstanding, duration).await?;
-        self.cpu_seconds += subject.cluster.cpu_seconds()? - before;
+        let cpu_before = subject.cluster.cpu_seconds()?;
+        let outcome = run_load(&subject.connections, request_type, dataset, outstanding, duration).await?;
+        self.cpu_seconds += subject.cluster.cpu_seconds()? - cpu_before;
         self.rates.push(outcome.rate());
-        self.all.merge(outcome);
+        self.combined.merge(outcome);
         Ok(())
     }
 }
@@ -130,11 +132,13 @@ fn main() -> Result<()> {
     let args = Args::parse();
     actix_rt::System::new().block_on(async {
         match (args.member, &args.door) {
-            (Some(member_id), Some(door)) => member::serve(member_id, &args.contacts, door).await,
+            (Some(id), Some(client_address)) => {
+                member::serve(id, &args.contacts, client_address).await
+            }
             _ if args.api => {
                 let load = watched::Load {
                     watchers: args.watchers,
-                    changes: args.changes,
+                    changes_per_second: args.changes,
                     pods: args.pods,
                     duration: Duration::from_secs(args.seconds),
                 };
@@ -165,14 +169,14 @@ async fn measure(args: &Args) -> Result<()> {
         "three processes each, loopback, {} keys of {} bytes, {} rounds of {} s, stores in turns",
         args.keys, args.value_bytes, args.rounds, args.seconds
     );
-    for (work, outstanding) in [
+    for (request_type, outstanding) in [
         (RequestType::Put, 1),
         (RequestType::Put, args.outstanding),
         (RequestType::Get, 1),
         (RequestType::Get, args.outstanding),
     ] {
-        println!("\n{work:?}, {outstanding} outstanding");
-        let measurements = measure_in_turns(args, &subjects, work, dataset, outstanding).await?;
+        println!("\n{request_type:?}, {outstanding} outstanding");
+        let measurements = measure_in_turns(args, &subjects, request_type, dataset, outstanding).await?;
         print_measurements(&subjects, &measurements);
     }
     measure_with_watches(args, &subjects, dataset).await?;
@@ -187,7 +191,8 @@ async fn measure(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Both clusters run all the time and take short turns, so that a slow moment of the machine counts for both.
+/// Compares a cluster without TLS and a cluster with TLS. Both run all the time and receive writes in short turns, so
+/// that a slow moment of the machine affects both.
 async fn measure_tls(args: &Args) -> Result<()> {
     let dataset = Dataset {
         keys: args.keys,
@@ -212,28 +217,28 @@ async fn measure_tls(args: &Args) -> Result<()> {
         }
     }
     print_measurements(&subjects, &measurements);
-    let [plain, secure] = measurements.map(|result| {
+    let [(plain_p50, plain_cpu), (tls_p50, tls_cpu)] = measurements.map(|result| {
         (
-            f64::from(result.all.percentile(0.5)),
-            result.cpu_seconds / result.all.done as f64,
+            f64::from(result.combined.percentile(0.5)),
+            result.cpu_seconds / result.combined.request_count as f64,
         )
     });
-    let bytes = |at: usize| subjects[at].cluster.resident_bytes();
+    let bytes = |index: usize| subjects[index].cluster.resident_bytes();
     println!(
         "TLS adds {:.1} % to a write's p50, {:.1} % to the nodes' CPU, and {:.1} MB to a node",
-        100.0 * (secure.0 / plain.0 - 1.0),
-        100.0 * (secure.1 / plain.1 - 1.0),
-        (bytes(1)? as f64 - bytes(0)? as f64) / 3e6,
+        100.0 * (tls_p50 / plain_p50 - 1.0),
+        100.0 * (tls_cpu / plain_cpu - 1.0),
+        (bytes(1)? as f64 - bytes(0)? as f64) / 3e6, // three nodes, and 1e6 bytes per MB
     );
     Ok(())
 }
 
 async fn start_members(args: &Args) -> Result<Subject> {
     let cluster = Cluster::start_members().await?;
-    let leader_address = cluster.wait_for_leader(Kind::Members).await?;
+    let leader_address = cluster.wait_for_leader(ClusterKind::Members).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
-        connections.push(Rc::new(Frames::connect(&leader_address).await?));
+        connections.push(Rc::new(MemberClient::connect(&leader_address).await?));
     }
     Ok(Subject {
         name: "kagero store",
@@ -243,7 +248,7 @@ async fn start_members(args: &Args) -> Result<Subject> {
 }
 
 async fn connect_to_nodes(name: &'static str, cluster: Cluster) -> Result<Subject> {
-    let leader_address = cluster.wait_for_leader(Kind::Nodes).await?;
+    let leader_address = cluster.wait_for_leader(ClusterKind::Nodes).await?;
     Ok(Subject {
         name,
         connections: vec![Rc::new(cluster.api(&leader_address))],
@@ -253,7 +258,7 @@ async fn connect_to_nodes(name: &'static str, cluster: Cluster) -> Result<Subjec
 
 async fn start_etcd(args: &Args) -> Result<Subject> {
     let cluster = Cluster::start_etcd().await?;
-    let leader_address = cluster.wait_for_leader(Kind::Etcd).await?;
+    let leader_address = cluster.wait_for_leader(ClusterKind::Etcd).await?;
     let mut connections: Vec<Rc<dyn Store>> = Vec::new();
     for _ in 0..args.connections {
         connections.push(Rc::new(Etcd::connect(&leader_address).await?));
@@ -268,7 +273,7 @@ async fn start_etcd(args: &Args) -> Result<Subject> {
 async fn measure_in_turns(
     args: &Args,
     subjects: &[Subject],
-    work: RequestType,
+    request_type: RequestType,
     dataset: Dataset,
     outstanding: usize,
 ) -> Result<Vec<Measurements>> {
@@ -278,7 +283,7 @@ async fn measure_in_turns(
         for (subject, measurements) in subjects.iter().zip(&mut measurements) {
             let duration = Duration::from_secs(args.seconds);
             measurements
-                .add_round(subject, work, dataset, outstanding, duration)
+                .add_round(subject, request_type, dataset, outstanding, duration)
                 .await?;
             tokio::time::sleep(SETTLE_DELAY).await;
         }
@@ -290,15 +295,15 @@ fn print_measurements(subjects: &[Subject], measurements: &[Measurements]) {
     for (subject, measurements) in subjects.iter().zip(measurements) {
         let mut rates = measurements.rates.clone();
         rates.sort_by(f64::total_cmp);
-        let (all, name) = (&measurements.all, subject.name);
+        let (combined, name) = (&measurements.combined, subject.name);
         println!(
             "{name:<14} {:>8.0}/s ({:.0} to {:.0})  p50 {:>6} µs  p99 {:>6} µs  {:>6.1} µs of processor each",
             rates[rates.len() / 2],
             rates[0],
             rates[rates.len() - 1],
-            all.percentile(0.50),
-            all.percentile(0.99),
-            measurements.cpu_seconds * 1e6 / all.done as f64,
+            combined.percentile(0.50),
+            combined.percentile(0.99),
+            measurements.cpu_seconds * 1e6 / combined.request_count as f64,
         );
     }
 }
@@ -310,15 +315,15 @@ async fn measure_with_watches(args: &Args, subjects: &[Subject], dataset: Datase
         args.watches
     );
     for subject in subjects.iter().filter(|s| s.name != "kagero API") {
-        let seen = Rc::new(Cell::new(0));
+        let event_count = Rc::new(Cell::new(0));
         let watches_per_connection = args.watches / subject.connections.len();
         for connection in &subject.connections {
             connection
-                .watch(watches_per_connection, seen.clone())
+                .watch(watches_per_connection, event_count.clone())
                 .await?;
         }
         let duration = Duration::from_secs(args.seconds);
-        let outcome = drive(
+        let outcome = run_load(
             &subject.connections,
             RequestType::Put,
             dataset,
@@ -326,20 +331,20 @@ async fn measure_with_watches(args: &Args, subjects: &[Subject], dataset: Datase
             duration,
         )
         .await?;
-        // Wait until no more changes arrive; late ones count too.
-        let mut last = 0;
-        while last != seen.replace(seen.get()) {
-            last = seen.get();
+        // Wait until no more changes arrive, so that late changes are counted too.
+        let mut previous_count = 0;
+        while previous_count != event_count.replace(event_count.get()) {
+            previous_count = event_count.get();
             tokio::time::sleep(SETTLE_DELAY).await;
         }
-        let expected = outcome.done * (watches_per_connection * subject.connections.len()) as u64;
+        let expected = outcome.request_count * (watches_per_connection * subject.connections.len()) as u64;
         println!(
             "{:<14} {:>8.0}/s  p50 {:>6} µs  p99 {:>6} µs  {} of {expected} changes seen",
             subject.name,
             outcome.rate(),
             outcome.percentile(0.50),
             outcome.percentile(0.99),
-            seen.get(),
+            event_count.get(),
         );
     }
     Ok(())

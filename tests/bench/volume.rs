@@ -1,5 +1,5 @@
-//! Measures how long a volume takes that follows its pods: from a folder into a folder as object store, and back into
-//! another folder. It is encrypted on the way, as in a cluster with a secret.
+//! Measures how long it takes to move a volume to another node. The volume is uploaded to an object store, which is a
+//! local folder here, and then downloaded again. The volume is encrypted on the way, as in a cluster with a secret.
 //!
 //! `cargo bench --bench volume -- --dir DIR` writes 1 GB of files in DIR, and removes them. Network time is not included.
 //! The figures are in `deploy/README.md`.
@@ -78,11 +78,11 @@ fn write_files(folder: &Path, bytes: usize) -> Result<()> {
 }
 
 /// Opens a folder as an object store that encrypts with a new secret.
-fn sealed_store(folder: &Path) -> Result<SealedObjects> {
+fn encrypted_store(folder: &Path) -> Result<SealedObjects> {
     let bucket = Bucket::open(&format!("file://{}", folder.canonicalize()?.display()))?;
     let entropy = Entropy::from_system();
     let secret = ClusterSecret::parse(&ClusterSecret::generate(entropy.bytes()))?;
-    // The store takes the secret from the network. No connection is opened.
+    // `SealedObjects` gets the secret from a `Network`, so one is needed here. No connection is opened.
     let network = Secured::new(
         Rc::new(Tcp),
         &secret,
@@ -90,11 +90,12 @@ fn sealed_store(folder: &Path) -> Result<SealedObjects> {
         Rc::new(SystemClock::new()),
         entropy.clone(),
     )?;
+    let accepts_unencrypted = false;
     Ok(SealedObjects::new(
         Rc::new(bucket),
         Rc::new(network),
         entropy,
-        false,
+        accepts_unencrypted,
     ))
 }
 
@@ -108,18 +109,18 @@ async fn measure(args: &Args) -> Result<()> {
     });
     let store_dir = root.path().join("store");
     fs::create_dir(&store_dir)?;
-    let store = sealed_store(&store_dir)?;
+    let store = encrypted_store(&store_dir)?;
     let folder = source.make_folder("volume", None).await?;
     write_files(folder.as_ref(), args.megabytes * 1_000_000)?;
     println!("{} MB of files", args.megabytes);
     let started_at = Instant::now();
-    let bytes = store
+    let uploaded_bytes = store
         .upload("volumes/1", source.pack_folder("volume"))
         .await?;
     println!(
         "saved in {:.1} s, as {} MB",
         started_at.elapsed().as_secs_f64(),
-        bytes / 1_000_000
+        uploaded_bytes / 1_000_000
     );
     let started_at = Instant::now();
     let pieces = store

@@ -17,19 +17,19 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::api::Api;
-use super::cluster::{Cluster, Kind};
+use super::cluster::{Cluster, ClusterKind};
 use super::load::Outcome;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 /// The text that precedes the send time in each change.
 const SENT_PREFIX: &str = "\"sent\":\"";
-/// How many objects the changes go to in turn.
-const OBJECTS: u64 = 1_000;
-/// Reads a second.
+/// Number of ConfigMaps. The changes update them one after the other.
+const CONFIG_MAP_COUNT: u64 = 1_000;
+/// Rate of the GET requests during the changes.
 const READS_PER_SECOND: u32 = 100;
-/// Requests in flight while objects are created.
-const CREATORS: usize = 64;
+/// Maximum number of requests in flight in [`in_parallel`].
+const PARALLEL_REQUESTS: usize = 64;
 /// Number of times that all pods are listed.
 const LISTS: usize = 100;
 /// Time for the watches to open and the first changes to pass; nothing is measured during it.
@@ -38,14 +38,14 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// How long a new cluster may take to make its first namespace.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The load.
+/// The parameters of the measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// Total number of watches. Each watch receives every change.
     pub watchers: usize,
-    /// Changes a second.
-    pub changes: u32,
-    /// Pods in the lists.
+    /// Rate of the changes to ConfigMaps.
+    pub changes_per_second: u32,
+    /// Number of pods that each list request returns.
     pub pods: usize,
     /// How long the changes go on.
     pub duration: Duration,
@@ -68,9 +68,9 @@ impl Latencies {
     fn outcome(&self) -> Outcome {
         let micros = self.micros.take();
         Outcome {
-            done: micros.len() as u64,
-            took: Duration::ZERO,
-            micros,
+            request_count: micros.len() as u64,
+            elapsed: Duration::ZERO,
+            latencies_micros: micros,
         }
     }
 }
@@ -78,7 +78,7 @@ impl Latencies {
 /// Runs the load against three nodes, and prints the figures.
 pub async fn measure(load: Load) -> Result<()> {
     let cluster = Cluster::start_nodes().await?;
-    let leader = cluster.wait_for_leader(Kind::Nodes).await?;
+    let leader = cluster.wait_for_leader(ClusterKind::Nodes).await?;
     let nodes: Vec<_> = cluster
         .client_addresses
         .iter()
@@ -87,26 +87,26 @@ pub async fn measure(load: Load) -> Result<()> {
     let leader = Rc::new(cluster.api(&leader));
     println!(
         "three nodes on this machine, {} watchers, {} changes a second for {:?}",
-        load.watchers, load.changes, load.duration
+        load.watchers, load.changes_per_second, load.duration
     );
     for node in &nodes {
         wait_until_ready(node).await?;
     }
-    create(&leader, OBJECTS as usize, CONFIG_MAPS, |at| {
-        config_map(at as u64, Duration::ZERO)
+    create_objects(&leader, CONFIG_MAP_COUNT as usize, CONFIG_MAPS, |index| {
+        config_map(index as u64, Duration::ZERO)
     })
     .await?;
     measure_changes(load, &leader, &nodes, cluster.client_addresses.clone()).await?;
-    let empty = cluster.resident_bytes_of_each()?;
-    create(&leader, load.pods, PODS, pod).await?;
+    let memory_before = cluster.resident_bytes_of_each()?;
+    create_objects(&leader, load.pods, PODS, pod).await?;
     write_statuses(&leader, load.pods).await?;
     measure_lists(load, &nodes).await?;
-    let full = cluster.resident_bytes_of_each()?;
-    for (at, (empty, full)) in empty.iter().zip(&full).enumerate() {
-        let (empty, full) = (*empty as f64 / 1e6, *full as f64 / 1e6);
+    let memory_after = cluster.resident_bytes_of_each()?;
+    for (index, (memory_before, memory_after)) in memory_before.iter().zip(&memory_after).enumerate() {
+        let (memory_before, memory_after) = (*memory_before as f64 / 1e6, *memory_after as f64 / 1e6);
         println!(
-            "memory of n{}: {full:.0} MB with the pods, {empty:.0} MB before",
-            at + 1
+            "memory of n{}: {memory_after:.0} MB with the pods, {memory_before:.0} MB before",
+            index + 1
         );
     }
     Ok(())
@@ -133,37 +133,37 @@ async fn measure_changes(
     let started_at = Instant::now();
     let (writes, delays) = (Rc::new(Latencies::default()), Rc::new(Latencies::default()));
     let mut watchers = Vec::new();
-    for at in 0..load.watchers {
-        let watching = watch(nodes[at % nodes.len()].clone(), started_at, delays.clone());
+    for index in 0..load.watchers {
+        let watching = measure_watch_delays(nodes[index % nodes.len()].clone(), started_at, delays.clone());
         watchers.push(tokio::task::spawn_local(watching));
     }
-    // On this thread, reads would wait for the watchers, which take 100,000 changes a second.
+    // Read on another thread. On this thread, reads would wait for the watchers, which parse 100,000 changes a second.
     #[expect(clippy::disallowed_methods, reason = "this is no simulation")]
     let reader = tokio::task::spawn_blocking(move || {
-        actix_rt::System::new().block_on(read(&addresses, load.duration))
+        actix_rt::System::new().block_on(measure_reads(&addresses, load.duration))
     });
-    let mut ticks = interval(Duration::from_secs(1) / load.changes);
+    let mut ticks = interval(Duration::from_secs(1) / load.changes_per_second);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let mut write_tasks = Vec::new();
-    for turn in 0..u64::from(load.changes) * (WARM_UP + load.duration).as_secs() {
+    for number in 0..u64::from(load.changes_per_second) * (WARM_UP + load.duration).as_secs() {
         ticks.tick().await;
-        if turn == u64::from(load.changes) * WARM_UP.as_secs() {
+        if number == u64::from(load.changes_per_second) * WARM_UP.as_secs() {
             for times in [&writes, &delays] {
                 times.is_recording.set(true);
             }
         }
         let (api, writes) = (leader.clone(), writes.clone());
         write_tasks.push(tokio::task::spawn_local(async move {
-            let sent = Instant::now();
-            let body = config_map(turn % OBJECTS, started_at.elapsed()).to_string();
-            let path = format!("{CONFIG_MAPS}/c{}", turn % OBJECTS);
+            let sent_at = Instant::now();
+            let body = config_map(number % CONFIG_MAP_COUNT, started_at.elapsed()).to_string();
+            let path = format!("{CONFIG_MAPS}/c{}", number % CONFIG_MAP_COUNT);
             let (status, answer) = api.request("PUT", &path, body.into()).await?;
             ensure!(
                 status == 200,
                 "{status}: {}",
                 String::from_utf8_lossy(&answer)
             );
-            writes.add(sent.elapsed());
+            writes.add(sent_at.elapsed());
             Ok(())
         }));
     }
@@ -184,28 +184,28 @@ async fn measure_changes(
     print_times("PUT of an object", &writes);
     print_times("GET of an object", &reads);
     print_times("delay of a watch", &delays);
-    let expected = writes.done * load.watchers as u64;
-    println!("{} of {expected} changes seen by watchers", delays.done);
+    let expected = writes.request_count * load.watchers as u64;
+    println!("{} of {expected} changes seen by watchers", delays.request_count);
     Ok(())
 }
 
-/// Reads all changes, and notes how long they took.
-async fn watch(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Result<()> {
+/// Watches the ConfigMaps, and records the delay of each change. Send times are relative to `started_at`.
+async fn measure_watch_delays(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Result<()> {
     let finder = Finder::new(SENT_PREFIX);
     let mut body = api
         .open_stream(&format!("{CONFIG_MAPS}?watch=true"))
         .await?;
-    let mut unread: Vec<u8> = Vec::new();
+    let mut buffer: Vec<u8> = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else {
             continue;
         };
-        unread.extend_from_slice(&data);
-        let mut done = 0;
-        while let Some(end) = memchr::memchr(b'\n', &unread[done..]) {
-            let line = &unread[done..done + end];
-            let at = finder.find(line).context("a change has no send time")? + SENT_PREFIX.len();
-            let text = line[at..]
+        buffer.extend_from_slice(&data);
+        let mut parsed_bytes = 0;
+        while let Some(end) = memchr::memchr(b'\n', &buffer[parsed_bytes..]) {
+            let line = &buffer[parsed_bytes..parsed_bytes + end];
+            let index = finder.find(line).context("a change has no send time")? + SENT_PREFIX.len();
+            let text = line[index..]
                 .split(|byte| *byte == b'"')
                 .next()
                 .unwrap_or_default();
@@ -215,28 +215,28 @@ async fn watch(api: Rc<Api>, started_at: Instant, delays: Rc<Latencies>) -> Resu
                     .elapsed()
                     .saturating_sub(Duration::from_micros(sent)),
             );
-            done += end + 1;
+            parsed_bytes += end + 1;
         }
-        unread.drain(..done);
+        buffer.drain(..parsed_bytes);
     }
     Ok(())
 }
 
 /// Reads objects at a fixed rate while the changes go on.
-async fn read(addresses: &[String], duration: Duration) -> Result<Outcome> {
+async fn measure_reads(addresses: &[String], duration: Duration) -> Result<Outcome> {
     let api = |address: &String| Rc::new(Api::new(address, Rc::new(Tcp)));
     let nodes: Vec<_> = addresses.iter().map(api).collect();
     let (reads, mut read_tasks) = (Rc::new(Latencies::default()), Vec::new());
     let mut ticks = interval(Duration::from_secs(1) / READS_PER_SECOND);
-    for turn in 0..u64::from(READS_PER_SECOND) * (WARM_UP + duration).as_secs() {
+    for number in 0..u64::from(READS_PER_SECOND) * (WARM_UP + duration).as_secs() {
         ticks.tick().await;
         reads
             .is_recording
-            .set(turn >= u64::from(READS_PER_SECOND) * WARM_UP.as_secs());
-        let (api, reads) = (nodes[turn as usize % nodes.len()].clone(), reads.clone());
+            .set(number >= u64::from(READS_PER_SECOND) * WARM_UP.as_secs());
+        let (api, reads) = (nodes[number as usize % nodes.len()].clone(), reads.clone());
         read_tasks.push(tokio::task::spawn_local(async move {
             let sent_at = Instant::now();
-            let path = format!("{CONFIG_MAPS}/c{}", turn * 7 % OBJECTS);
+            let path = format!("{CONFIG_MAPS}/c{}", number * 7 % CONFIG_MAP_COUNT);
             let (status, _) = api.request("GET", &path, Bytes::new()).await?;
             ensure!(status == 200, "{status}");
             reads.add(sent_at.elapsed());
@@ -253,9 +253,9 @@ async fn read(addresses: &[String], duration: Duration) -> Result<Outcome> {
 async fn measure_lists(load: Load, nodes: &[Rc<Api>]) -> Result<()> {
     let (times, mut bytes) = (Latencies::default(), 0);
     times.is_recording.set(true);
-    for turn in 0..LISTS {
+    for number in 0..LISTS {
         let sent_at = Instant::now();
-        let (status, answer) = nodes[turn % nodes.len()]
+        let (status, answer) = nodes[number % nodes.len()]
             .request("GET", PODS, Bytes::new())
             .await?;
         ensure!(status == 200, "{status}");
@@ -268,27 +268,27 @@ async fn measure_lists(load: Load, nodes: &[Rc<Api>]) -> Result<()> {
 }
 
 fn print_times(what: &str, outcome: &Outcome) {
-    let millis = |share| f64::from(outcome.percentile(share)) / 1e3;
+    let millis = |quantile| f64::from(outcome.percentile(quantile)) / 1e3;
     println!(
         "{what:<20} p50 {:>7.2} ms  p99 {:>7.2} ms  of {}",
         millis(0.5),
         millis(0.99),
-        outcome.done
+        outcome.request_count
     );
 }
 
-/// Posts objects, some at a time.
-async fn create(
+/// Creates `count` objects in parallel. `make` builds the object for each index.
+async fn create_objects(
     api: &Rc<Api>,
     count: usize,
     path: &'static str,
     make: fn(usize) -> Value,
 ) -> Result<()> {
-    in_parallel(count, |at| {
+    in_parallel(count, |index| {
         let api = api.clone();
         async move {
             let (status, answer) = api
-                .request("POST", path, make(at).to_string().into())
+                .request("POST", path, make(index).to_string().into())
                 .await?;
             ensure!(
                 status == 201,
@@ -303,12 +303,12 @@ async fn create(
 
 /// Gives each pod the status of a running pod.
 async fn write_statuses(api: &Rc<Api>, count: usize) -> Result<()> {
-    in_parallel(count, |at| {
+    in_parallel(count, |index| {
         let api = api.clone();
         async move {
-            let mut pod = pod(at);
-            pod["status"] = status(at);
-            let path = format!("{PODS}/web-{at}/status");
+            let mut pod = pod(index);
+            pod["status"] = running_status(index);
+            let path = format!("{PODS}/web-{index}/status");
             let (status, answer) = api.request("PUT", &path, pod.to_string().into()).await?;
             ensure!(
                 status == 200,
@@ -321,19 +321,20 @@ async fn write_statuses(api: &Rc<Api>, count: usize) -> Result<()> {
     .await
 }
 
+/// Runs `task` for each index below `count`, with at most [`PARALLEL_REQUESTS`] tasks at a time.
 async fn in_parallel<F>(count: usize, task: impl Fn(usize) -> F) -> Result<()>
 where
     F: Future<Output = Result<()>> + 'static,
 {
     let mut running = tokio::task::JoinSet::new();
-    for at in 0..count {
-        if running.len() == CREATORS {
+    for index in 0..count {
+        if running.len() == PARALLEL_REQUESTS {
             running
                 .join_next()
                 .await
                 .context("no task is running")???;
         }
-        running.spawn_local(task(at));
+        running.spawn_local(task(index));
     }
     while let Some(ended) = running.join_next().await {
         ended??;
@@ -341,18 +342,19 @@ where
     Ok(())
 }
 
-fn config_map(at: u64, sent: Duration) -> Value {
+/// A ConfigMap that contains its own send time.
+fn config_map(index: u64, sent: Duration) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("c{at}")},
+        "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": format!("c{index}")},
         "data": {"sent": sent.as_micros().to_string(), "text": "x".repeat(500)},
     })
 }
 
-/// A pod that no scheduler takes.
-fn pod(at: usize) -> Value {
+/// A pod that stays unscheduled, because it names a scheduler that does not exist.
+fn pod(index: usize) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": format!("web-{at}"), "labels": {"app": "web", "pod-template-hash": "6b7f6bd5c"}},
+        "metadata": {"name": format!("web-{index}"), "labels": {"app": "web", "pod-template-hash": "6b7f6bd5c"}},
         "spec": {"schedulerName": "nobody", "containers": [{
             "name": "web", "image": "registry.example.com/team/web:1.27",
             "env": [{"name": "PORT", "value": "8080"}, {"name": "MODE", "value": "production"}],
@@ -362,16 +364,16 @@ fn pod(at: usize) -> Value {
     })
 }
 
-fn status(at: usize) -> Value {
+fn running_status(index: usize) -> Value {
     let time = "2026-01-01T00:00:00Z";
     let conditions = ["Initialized", "Ready", "ContainersReady", "PodScheduled"]
         .map(|ty| json!({"type": ty, "status": "True", "lastTransitionTime": time}));
     json!({
-        "phase": "Running", "conditions": conditions, "hostIP": "10.0.0.1", "podIP": format!("10.1.{}.{}", at / 250, at % 250),
+        "phase": "Running", "conditions": conditions, "hostIP": "10.0.0.1", "podIP": format!("10.1.{}.{}", index / 250, index % 250),
         "startTime": time, "qosClass": "Burstable", "containerStatuses": [{
             "name": "web", "image": "registry.example.com/team/web:1.27", "ready": true, "started": true, "restartCount": 0,
             "imageID": format!("registry.example.com/team/web@sha256:{}", "0".repeat(64)),
-            "containerID": format!("kagero://{at:064x}"), "state": {"running": {"startedAt": time}},
+            "containerID": format!("kagero://{index:064x}"), "state": {"running": {"startedAt": time}},
         }],
     })
 }

@@ -1,8 +1,8 @@
-//! [`Churn`]: a store under load, and the memory of its process, for the memory tests.
+//! [`Churn`]: a store in which objects are created and deleted all the time. The memory tests use it.
 //!
 //! The tests measure the resident memory of the whole process (`VmRSS`). A counting allocator would need `unsafe`, and
-//! would not see fragmentation, which is the main danger for a store that runs for long. So each test needs a process
-//! of its own.
+//! would not see fragmentation, which is the main danger for a long-running store. Because the whole process is
+//! measured, each test needs a process of its own.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kagero::store::{Command, Operation, ProposalId, Snapshot, Store, Transaction, View};
 
 /// Number of objects that exist all the time.
-pub const POPULATION: u64 = 5_000;
+pub const PERMANENT_OBJECTS: u64 = 5_000;
 
 /// Size of each permanent object in bytes.
 const PERMANENT_BYTES: usize = 2_000;
@@ -22,11 +22,12 @@ pub const WARM_UP_CYCLES: u64 = 100_000;
 /// Number of cycles during which one view and one snapshot are held, as by a slow reader and a slow encoder.
 const HELD_CYCLES: u64 = 10_000;
 
-/// A store with its load.
+/// A store, and the state of the workload that changes it.
 pub struct Churn {
     pub store: Store,
-    proposals: u64,
-    held: Option<(View, Snapshot)>,
+    proposal_count: u64,
+    /// A view and a snapshot that keep old data alive: see [`HELD_CYCLES`].
+    held_state: Option<(View, Snapshot)>,
 }
 
 impl Churn {
@@ -34,32 +35,33 @@ impl Churn {
     pub fn new() -> Self {
         let mut churn = Self {
             store: Store::new(),
-            proposals: 0,
-            held: None,
+            proposal_count: 0,
+            held_state: None,
         };
-        for n in 0..POPULATION {
-            churn.put(format!("pods/default/stays-{n}"), PERMANENT_BYTES);
+        for index in 0..PERMANENT_OBJECTS {
+            churn.put(format!("pods/default/stays-{index}"), PERMANENT_BYTES);
         }
         churn.run_cycles(WARM_UP_CYCLES);
         churn
     }
 
-    /// Creates and deletes objects of 0.5 to 4.5 KB, always with new names, and sometimes changes a permanent one.
+    /// Each cycle creates and deletes one object of 0.5 to 4.5 KB with a new name. Every eighth cycle also changes a
+    /// permanent object.
     pub fn run_cycles(&mut self, cycles: u64) {
-        for n in 0..cycles {
-            if n % HELD_CYCLES == 0 {
-                self.held = Some((self.store.view(), self.store.snapshot()));
+        for cycle in 0..cycles {
+            if cycle % HELD_CYCLES == 0 {
+                self.held_state = Some((self.store.view(), self.store.snapshot()));
             }
-            let name = self.proposals;
-            let key = format!("pods/default/goes-{name}");
-            self.put(key.clone(), 500 + (name * 37 % 4_000) as usize);
+            let number = self.proposal_count;
+            let key = format!("pods/default/goes-{number}");
+            self.put(key.clone(), 500 + (number * 37 % 4_000) as usize);
             self.delete(key);
-            if n % 8 == 0 {
-                let key = format!("pods/default/stays-{}", n / 8 % POPULATION);
+            if cycle % 8 == 0 {
+                let key = format!("pods/default/stays-{}", cycle / 8 % PERMANENT_OBJECTS);
                 self.put(key, PERMANENT_BYTES);
             }
         }
-        self.held = None;
+        self.held_state = None;
     }
 
     pub fn put(&mut self, key: String, bytes: usize) {
@@ -72,11 +74,11 @@ impl Churn {
     }
 
     fn apply(&mut self, operation: Operation) {
-        self.proposals += 1;
+        self.proposal_count += 1;
         let command = Command {
             id: ProposalId {
                 origin: 1,
-                sequence: self.proposals,
+                sequence: self.proposal_count,
             },
             time_ms: 0,
             transaction: Transaction {

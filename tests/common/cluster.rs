@@ -1,5 +1,6 @@
-//! [`Cluster`]: runs pods in Kagero's own containers, which need root. A pod is created through the API and rendered
-//! as the agent would render it. Its script prints what it finds in the container.
+//! [`Cluster`]: runs pods in Kagero's own containers, which need root. A pod is created through the API, and converted
+//! to the runtime's specs ("rendered") as the agent would do it. The pod's script prints what it finds in the
+//! container.
 
 use std::sync::Arc;
 
@@ -32,7 +33,7 @@ pub struct Cluster<'a, A> {
 #[macro_export]
 macro_rules! with_cluster {
     ($cluster:ident => $check:expr) => {
-        $crate::node::on_new_node($crate::node::Kind::Kagero, async |runtime, node| {
+        $crate::node::on_new_node($crate::node::RuntimeKind::Kagero, async |runtime, node| {
             let (_backend, api) = $crate::support::client::start().await;
             let $cluster = $crate::cluster::Cluster { api, runtime, node };
             $check
@@ -52,7 +53,8 @@ impl<A: Api> Cluster<'_, A> {
         self
     }
 
-    /// Creates a pod with one volume at `/v`, and returns it as the API stored it.
+    /// Creates a pod that runs `script` with one volume at `/v`. `overrides` is merged into the pod. Returns the pod as
+    /// the API stored it.
     pub async fn create_pod(
         &self,
         name: &str,
@@ -81,13 +83,14 @@ impl<A: Api> Cluster<'_, A> {
             pod: pod.clone(),
             ..Assignment::default()
         };
+        // `reads` lists the objects that the pod refers to.
         for read in reads(pod) {
             let key = read.key();
             let plural = match read {
                 Read::ConfigMap(_) => "configmaps",
                 Read::Secret(_) => "secrets",
                 Read::Tokens(_) => {
-                    let data = self.node_lookups(pod).await;
+                    let data = self.node_level_data(pod).await;
                     assignment.secrets.insert(TOKENS.to_owned(), data);
                     continue;
                 }
@@ -99,8 +102,8 @@ impl<A: Api> Cluster<'_, A> {
                 continue;
             }
             let (by_name, data) = match read {
-                Read::ConfigMap(_) => (&mut assignment.config_maps, data::<ConfigMap>(&answer)),
-                _ => (&mut assignment.secrets, data::<Secret>(&answer)),
+                Read::ConfigMap(_) => (&mut assignment.config_maps, decode_data::<ConfigMap>(&answer)),
+                _ => (&mut assignment.secrets, decode_data::<Secret>(&answer)),
             };
             by_name.insert(key.name.clone(), data);
         }
@@ -108,7 +111,7 @@ impl<A: Api> Cluster<'_, A> {
     }
 
     /// The data that a node looks up itself for the pod, from ClusterTrustBundles and RuntimeClasses.
-    async fn node_lookups(&self, pod: &Pod) -> Arc<Data> {
+    async fn node_level_data(&self, pod: &Pod) -> Arc<Data> {
         let list = async |uri: &str| {
             let list = get(&self.api, uri).await.json();
             list["items"].as_array().unwrap().clone()
@@ -142,26 +145,26 @@ impl<A: Api> Cluster<'_, A> {
 
     /// Starts a pod's containers; returns their ids.
     pub async fn run(&self, pod: &Pod) -> Vec<String> {
-        self.try_to_run(pod).await.unwrap()
+        self.try_run(pod).await.unwrap()
     }
 
-    /// Starts a pod's containers; returns their ids, or why the first one cannot be rendered.
-    pub async fn try_to_run(&self, pod: &Pod) -> Result<Vec<String>, ConfigError> {
+    /// Starts a pod's containers. Returns their ids, or the first error from rendering a container.
+    pub async fn try_run(&self, pod: &Pod) -> Result<Vec<String>, ConfigError> {
         self.start(&self.assignment(pod).await).await
     }
 
-    /// Like `try_to_run`, for a given assignment.
+    /// Like `try_run`, for a given assignment.
     pub async fn start(&self, assignment: &Assignment) -> Result<Vec<String>, ConfigError> {
         self.write_volumes(assignment).await;
         let node = node_info();
         let mut context = context(assignment, &node);
         let pod = pod_ref(&assignment.pod);
         let sandbox = sandbox(&context, &pod, 0);
-        let started = self.runtime.start_sandbox(&sandbox).await.unwrap();
-        context.ips = &started.ips;
+        let started_sandbox = self.runtime.start_sandbox(&sandbox).await.unwrap();
+        context.ips = &started_sandbox.ips;
         let mut ids = Vec::new();
         for container_spec in &context.spec().containers {
-            let spec = container(&context, &pod, &started.id, container_spec, 0).0?;
+            let spec = container(&context, &pod, &started_sandbox.id, container_spec, 0).0?;
             ids.push(self.runtime.start_container(&spec).await.unwrap().id);
         }
         Ok(ids)
@@ -177,6 +180,8 @@ impl<A: Api> Cluster<'_, A> {
         self.create(&pod).await
     }
 
+    /// Creates a pod through the API. The returned pod has a uid that begins with the node's uid, so that the pod's
+    /// leftovers can be found on the machine.
     async fn create(&self, pod: &Value) -> Pod {
         let answer = post(&self.api, PODS, pod).await;
         assert_created(&answer);
@@ -226,6 +231,7 @@ impl<A: Api> Cluster<'_, A> {
     }
 }
 
+/// Merges `overrides` into `object`. JSON objects are merged key by key; all other values are replaced.
 pub fn merge(object: &mut Value, overrides: &Value) {
     match (object, overrides) {
         (Value::Object(members), Value::Object(overrides)) => {
@@ -241,7 +247,7 @@ pub fn assert_created(answer: &Answer) {
     assert_eq!(answer.code, 201, "{}", answer.text());
 }
 
-fn data<T: DeserializeOwned + Into<Data>>(answer: &Answer) -> Arc<Data> {
+fn decode_data<T: DeserializeOwned + Into<Data>>(answer: &Answer) -> Arc<Data> {
     Arc::new(serde_json::from_slice::<T>(&answer.body).unwrap().into())
 }
 

@@ -1,4 +1,4 @@
-//! [`Home`]: a directory for a process runtime. It kills the runtime's processes at the end, even if the test fails.
+//! [`RuntimeDir`]: a directory for a process runtime. It kills the runtime's processes at the end, even if the test fails.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -6,50 +6,51 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 /// A temporary directory; dropping it kills the processes that were started from it.
-pub struct Home(tempfile::TempDir);
+pub struct RuntimeDir(tempfile::TempDir);
 
-impl Home {
+impl RuntimeDir {
     /// Creates a new directory.
     pub fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
 
-    /// Its path.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         self.0.path()
     }
 }
 
-impl Drop for Home {
+impl Drop for RuntimeDir {
     fn drop(&mut self) {
         for pod in entries(&self.path().join("run/pods")) {
-            let uid = name(&pod);
+            let uid = file_name(&pod);
             for container in entries(&pod.join("containers")) {
-                kill(&container);
-                // The groups of cgroup version 1; version 2 has a single tree. Missing groups are ignored.
+                kill_container(&container);
+                // Remove the container's cgroups. Version 1 has one tree per controller; version 2 has only `.`.
                 for controller in ["cpu", "memory", "cpuacct", "."] {
-                    let group = format!(
+                    let cgroup = format!(
                         "/sys/fs/cgroup/{controller}/kagero/{uid}.{}",
-                        name(&container)
+                        file_name(&container)
                     );
-                    let _ = std::fs::remove_dir(group);
+                    let _ = std::fs::remove_dir(cgroup);
                 }
             }
         }
     }
 }
 
-fn kill(container: &Path) {
+/// Kills the process group of the container with this directory, unless the container has exited.
+fn kill_container(container: &Path) {
     let has_exited = container.join("exit.json").exists();
     let Ok(text) = std::fs::read_to_string(container.join("kept/process.json")) else {
         return;
     };
     let state: Value = serde_json::from_str(&text).unwrap_or_default();
     if let (false, Some(pid)) = (has_exited, state["process"]["pid"].as_i64()) {
-        let group = format!("-{pid}");
+        let process_group = format!("-{pid}");
         let mut kill = Command::new("kill");
         let _ = kill
-            .args(["-KILL", "--", &group])
+            .args(["-KILL", "--", &process_group])
             .stderr(Stdio::null())
             .status();
     }
@@ -60,7 +61,7 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.path()).collect()
 }
 
-fn name(path: &Path) -> String {
+fn file_name(path: &Path) -> String {
     path.file_name()
         .unwrap_or_default()
         .to_string_lossy()

@@ -27,34 +27,35 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The runtimes, by the names of `--runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Has no images, mounts, networks or groups.
+pub enum RuntimeKind {
+    /// Plain processes, without images, mounts, networks or cgroups.
     Process,
     Docker,
     /// Docker with the engine's network, as used when Kagero does not run as root.
     DockerBridge,
+    /// Kagero's own runtime.
     Kagero,
     /// Kagero's own runtime with `--oci-runtime`.
     #[allow(dead_code, reason = "only one suite uses it")]
     Runc,
 }
 
-impl Kind {
-    /// Whether a Docker engine runs its pods.
+impl RuntimeKind {
+    /// Whether a Docker engine runs the pods.
     pub fn is_docker(self) -> bool {
         matches!(self, Self::Docker | Self::DockerBridge)
     }
 }
 
 pub struct Node {
-    pub kind: Kind,
+    pub kind: RuntimeKind,
     /// The UID for the test's pod. Each test has a different UID.
     pub uid: String,
     directory: tempfile::TempDir,
 }
 
 /// Runs a check on a new node. Then removes everything, even if the check failed, and searches for leftovers.
-pub async fn on_new_node(kind: Kind, check: impl AsyncFnOnce(&dyn ContainerRuntime, &Node)) {
+pub async fn on_new_node(kind: RuntimeKind, check: impl AsyncFnOnce(&dyn ContainerRuntime, &Node)) {
     let node = Node::new(kind);
     let runtime = node.open().await;
     let check_result = AssertUnwindSafe(check(&*runtime, &node))
@@ -78,18 +79,19 @@ async fn remove_all(runtime: &dyn ContainerRuntime) {
         runtime.remove_sandbox(&sandbox.id).await.unwrap();
         runtime.remove_pod(&sandbox.pod.uid).await.unwrap();
     }
-    let left = runtime.list().await.unwrap();
+    let remaining = runtime.list().await.unwrap();
     assert!(
-        left.containers.is_empty() && left.sandboxes.is_empty(),
-        "{left:?}"
+        remaining.containers.is_empty() && remaining.sandboxes.is_empty(),
+        "{remaining:?}"
     );
+    // Retiring a second time must succeed too.
     for _ in 0..2 {
         runtime.retire().await.unwrap();
     }
 }
 
 impl Node {
-    fn new(kind: Kind) -> Self {
+    fn new(kind: RuntimeKind) -> Self {
         let directory = tempfile::Builder::new().prefix("kagero").tempdir().unwrap();
         // Containers of other users must be able to reach their files, as they can below `/run`.
         let permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
@@ -112,16 +114,17 @@ impl Node {
         format!("10.{}.{b}.0/24", 96 + a % 32)
     }
 
+    /// The value of the label `kagero.dev/scope`, which marks the node's Docker containers.
     fn scope(&self) -> String {
         self.directory.path().display().to_string()
     }
 
-    /// Opens its container runtime, as each start of its agent does.
+    /// Opens the node's container runtime, as the agent does each time it starts.
     pub async fn open(&self) -> Box<dyn ContainerRuntime> {
         let (run_dir, data_dir) = (self.path("run"), self.path("data"));
         let clock = Rc::new(SystemClock::new());
         match self.kind {
-            Kind::Process => Box::new(
+            RuntimeKind::Process => Box::new(
                 ProcessRuntime::with_program(
                     env!("CARGO_BIN_EXE_kagero").into(),
                     &run_dir,
@@ -130,14 +133,14 @@ impl Node {
                 )
                 .unwrap(),
             ),
-            Kind::Docker | Kind::DockerBridge => {
+            RuntimeKind::Docker | RuntimeKind::DockerBridge => {
                 let options = DockerOptions {
                     scope: self.scope(),
                     run_dir,
                     data_dir,
                     program: Program::static_file(BUSYBOX),
                     pause_args: vec!["sleep".to_owned(), "1000000".to_owned()],
-                    own_network: self.kind == Kind::Docker,
+                    own_network: self.kind == RuntimeKind::Docker,
                     over_ipv6: false,
                 };
                 let runtime = DockerRuntime::connect(options).await;
@@ -149,13 +152,13 @@ impl Node {
                     .unwrap();
                 Box::new(runtime)
             }
-            Kind::Kagero | Kind::Runc => {
+            RuntimeKind::Kagero | RuntimeKind::Runc => {
                 let options = RuntimeOptions {
                     run_dir,
                     data_dir,
                     image_dir: self.path("images"),
                     registry_mirrors: std::collections::BTreeMap::new(),
-                    oci_runtime: (self.kind == Kind::Runc).then(|| "/usr/sbin/runc".into()),
+                    oci_runtime: (self.kind == RuntimeKind::Runc).then(|| "/usr/sbin/runc".into()),
                     over_ipv6: false,
                     reserved_memory_bytes: 0,
                 };
@@ -192,25 +195,25 @@ impl Node {
 
     /// Waits until the node has no leftovers on the machine. Killed processes need a moment to disappear.
     async fn wait_for_no_leftovers(&self) {
-        let gone = async {
+        let wait = async {
             while !self.leftovers().is_empty() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let gone = tokio::time::timeout(TIMEOUT, gone).await;
-        assert!(gone.is_ok(), "left on the machine: {:#?}", self.leftovers());
+        let result = tokio::time::timeout(TIMEOUT, wait).await;
+        assert!(result.is_ok(), "left on the machine: {:#?}", self.leftovers());
     }
 
     /// Lists the node's resources on the machine: processes, mounts, cgroups, network devices, firewall rules and
     /// Docker containers.
     fn leftovers(&self) -> Vec<String> {
         let scope = self.scope();
-        // `--runtime kagero` uses this number in the names of the node's cgroup, devices and rules. The UID is also the
+        // `--runtime kagero` uses this hash in the names of the node's cgroup, devices and rules. The UID is also the
         // directory's name.
-        let number = format!("{:016x}", fingerprint(&self.path("run")));
-        let is_own = |name: &str| name.contains(&self.uid) || name.contains(&number);
+        let node_hash = format!("{:016x}", fingerprint(&self.path("run")));
+        let is_own = |name: &str| name.contains(&self.uid) || name.contains(&node_hash);
         let mut leftovers = Vec::new();
-        for process in entries(Path::new("/proc")) {
+        for process in subdirectories(Path::new("/proc")) {
             let command = fs::read_to_string(process.join("cmdline")).unwrap_or_default();
             let directory = fs::read_link(process.join("cwd")).unwrap_or_default();
             if command.contains(&scope) || directory.starts_with(&scope) {
@@ -222,15 +225,15 @@ impl Node {
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
         let lines = tables.lines().chain(mounts.lines());
         leftovers.extend(lines.filter(|line| is_own(line)).map(str::to_owned));
-        let mut groups = entries(Path::new("/sys/fs/cgroup"));
-        while let Some(group) = groups.pop() {
-            if is_own(&group.to_string_lossy()) {
-                leftovers.push(group.display().to_string());
+        let mut cgroups = subdirectories(Path::new("/sys/fs/cgroup"));
+        while let Some(cgroup) = cgroups.pop() {
+            if is_own(&cgroup.to_string_lossy()) {
+                leftovers.push(cgroup.display().to_string());
             } else {
-                groups.extend(entries(&group));
+                cgroups.extend(subdirectories(&cgroup));
             }
         }
-        for device in entries(Path::new("/sys/class/net")) {
+        for device in subdirectories(Path::new("/sys/class/net")) {
             let alias = fs::read_to_string(device.join("ifalias")).unwrap_or_default();
             if is_own(&alias) {
                 leftovers.push(format!("{}: {alias}", device.display()));
@@ -245,8 +248,8 @@ impl Node {
     }
 }
 
-/// The directories in a directory; none if it is gone.
-fn entries(directory: &Path) -> Vec<PathBuf> {
+/// The subdirectories of a directory. The list is empty if the directory does not exist.
+fn subdirectories(directory: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let paths = entries.map(|entry| entry.path());
     paths.filter(|path| path.is_dir()).collect()

@@ -13,7 +13,7 @@ use kagero::env::runtime::{ContainerRuntime, LogQuery};
 
 /// The timeout of these tests; long enough for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// Debian's package `busybox-static`. Its shell has all other commands built in.
+/// The program from Debian's package `busybox-static`. Its shell has all other commands built in.
 pub const BUSYBOX: &str = "/bin/busybox";
 /// The image of all pods; it has only busybox.
 pub const IMAGE: &str = "kagero.test/busybox:3";
@@ -40,13 +40,13 @@ pub fn image_files() -> Vec<u8> {
 
 /// Imports the image into the Docker engine, unless it is already there.
 pub fn import_image() {
-    let inspected = Command::new("docker")
+    let inspect_status = Command::new("docker")
         .args(["image", "inspect", IMAGE])
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()
         .unwrap();
-    if inspected.success() {
+    if inspect_status.success() {
         return;
     }
     let archive = tempfile::NamedTempFile::new().unwrap();
@@ -55,8 +55,8 @@ pub fn import_image() {
     let command = format!("CMD {}", serde_json::json!(IMAGE_COMMAND));
     let changes = ["--change", &entrypoint, "--change", &command];
     let path = archive.path().to_str().unwrap();
-    let imported = docker(&[&["import"], &changes[..], &[path, IMAGE]].concat());
-    assert!(imported.starts_with("sha256:"), "the image import failed");
+    let image_id = docker(&[&["import"], &changes[..], &[path, IMAGE]].concat());
+    assert!(image_id.starts_with("sha256:"), "the image import failed");
 }
 
 pub fn pod(uid: &str) -> PodRef {
@@ -151,13 +151,13 @@ pub async fn find_container(runtime: &dyn ContainerRuntime, id: &str) -> Contain
 
 /// Waits until a container ends, using the runtime's change notifications as the agent does.
 pub async fn wait_for_exit(runtime: &dyn ContainerRuntime, id: &str) -> Exit {
-    let mut changed = runtime.changed();
+    let mut changes = runtime.changed();
     let wait = async {
         loop {
             if let ContainerState::Exited(exit) = find_container(runtime, id).await.state {
                 return exit;
             }
-            changed.changed().await.unwrap();
+            changes.changed().await.unwrap();
         }
     };
     tokio::time::timeout(TIMEOUT, wait).await.unwrap()
@@ -176,12 +176,13 @@ pub async fn log_bytes(runtime: &dyn ContainerRuntime, id: &str, query: &LogQuer
     text
 }
 
+/// Reads a log to its end, as text.
 pub async fn log(runtime: &dyn ContainerRuntime, id: &str, query: LogQuery) -> String {
     String::from_utf8(log_bytes(runtime, id, &query).await).unwrap()
 }
 
-/// Waits until a running container has written this text.
-pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str) {
+/// Waits until the log of a running container contains `expected`.
+pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, expected: &str) {
     let follow = LogQuery {
         follow: true,
         ..LogQuery::default()
@@ -189,7 +190,7 @@ pub async fn await_text(runtime: &dyn ContainerRuntime, id: &str, awaited: &str)
     let mut pieces = runtime.open_log(id, &follow).await.unwrap();
     let mut text = String::new();
     let read = async {
-        while !text.contains(awaited) {
+        while !text.contains(expected) {
             let piece = pieces
                 .recv()
                 .await

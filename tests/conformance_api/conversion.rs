@@ -2,14 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::{MERGE, assert_created};
+use super::{MERGE_PATCH, assert_created};
 use crate::hooks::Hooks;
 use crate::support::client::{Api, Lines, event, get, names, patch, post, start};
 use crate::support::custom::DEFINITIONS;
 
 const GROUP: &str = "/apis/stable.example.com";
 
-/// `v1` has `hostPort: "a:1"`, and `v2` has `host: a` and `port: "1"`.
+/// The conversion webhook. `server_v1` has `hostPort: "a:1"`, and `v2` has `host: a` and `port: "1"`. The path `/broken`
+/// returns an invalid response.
 fn convert(path: &str, review: &Value) -> Value {
     if path == "/broken" {
         return json!({});
@@ -41,7 +42,8 @@ fn convert(path: &str, review: &Value) -> Value {
     json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "ConversionReview", "response": response})
 }
 
-fn version(name: &str, is_stored: bool, fields: &[&str]) -> Value {
+/// One version of the CustomResourceDefinition. All its `fields` are strings and can be used in field selectors.
+fn crd_version(name: &str, is_storage_version: bool, fields: &[&str]) -> Value {
     let properties = fields
         .iter()
         .map(|field| ((*field).to_owned(), json!({"type": "string"})));
@@ -50,7 +52,7 @@ fn version(name: &str, is_stored: bool, fields: &[&str]) -> Value {
         .iter()
         .map(|field| json!({"jsonPath": format!(".{field}")}));
     json!({
-        "name": name, "served": true, "storage": is_stored,
+        "name": name, "served": true, "storage": is_storage_version,
         "schema": {"openAPIV3Schema": {"type": "object", "properties": properties}},
         "selectableFields": selectable.collect::<Value>(),
     })
@@ -66,21 +68,22 @@ async fn create_definition(api: &impl Api, hooks: &Hooks) {
         "spec": {
             "group": "stable.example.com", "scope": "Cluster", "conversion": conversion,
             "names": {"plural": "servers", "singular": "server", "kind": "Server"},
-            "versions": [version("v1", true, &["hostPort"]), version("v2", false, &["host", "port"])],
+            "versions": [crd_version("v1", true, &["hostPort"]), crd_version("v2", false, &["host", "port"])],
         },
     });
     assert_created(&post(api, DEFINITIONS, &definition).await);
 }
 
-fn v1(name: &str, host_port: &str) -> Value {
+fn server_v1(name: &str, host_port: &str) -> Value {
     json!({"apiVersion": "stable.example.com/v1", "kind": "Server", "metadata": {"name": name}, "hostPort": host_port})
 }
 
+/// An object that was created as `v1` can be read and patched as `v2`.
 #[actix::test]
 async fn crd_convert_read() {
     let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
     create_definition(&api, &hooks).await;
-    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &v1("a", "x:80")).await);
+    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &server_v1("a", "x:80")).await);
     let as_v2 = get(&api, &format!("{GROUP}/v2/servers/a")).await.json();
     assert_eq!(
         (&as_v2["host"], &as_v2["port"]),
@@ -94,7 +97,7 @@ async fn crd_convert_read() {
     let patched = patch(
         &api,
         &format!("{GROUP}/v2/servers/a"),
-        MERGE,
+        MERGE_PATCH,
         &json!({"port": "81"}),
     )
     .await;
@@ -122,23 +125,24 @@ async fn crd_convert_read() {
     assert_eq!(get(&api, &format!("{GROUP}/v1/servers/a")).await.code, 200);
 }
 
+/// A list returns all objects in the requested version, even if they are stored in different versions.
 #[actix::test]
 async fn crd_convert_mixed_list() {
     let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
     create_definition(&api, &hooks).await;
-    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &v1("a", "x:80")).await);
-    let moved = json!([
+    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &server_v1("a", "x:80")).await);
+    let store_as_v2 = json!([
         {"op": "replace", "path": "/spec/versions/0/storage", "value": false},
         {"op": "replace", "path": "/spec/versions/1/storage", "value": true},
     ]);
     let uri = format!("{DEFINITIONS}/servers.stable.example.com");
-    let moved = patch(&api, &uri, "application/json-patch+json", &moved).await;
-    assert_eq!(moved.code, 200, "{}", moved.text());
-    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &v1("b", "y:81")).await);
+    let response = patch(&api, &uri, "application/json-patch+json", &store_as_v2).await;
+    assert_eq!(response.code, 200, "{}", response.text());
+    assert_created(&post(&api, &format!("{GROUP}/v1/servers"), &server_v1("b", "y:81")).await);
     let calls_before = hooks.paths().len();
     let list = get(&api, &format!("{GROUP}/v2/servers")).await.json();
-    let describe_item = |at: usize| {
-        let item = &list["items"][at];
+    let describe_item = |index: usize| {
+        let item = &list["items"][index];
         format!("{} {} {}", item["apiVersion"], item["host"], item["port"])
     };
     assert_eq!(
@@ -154,6 +158,7 @@ async fn crd_convert_mixed_list() {
     );
 }
 
+/// Lists and watches can select by the `selectableFields` of each version.
 #[actix::test]
 async fn crd_selectable_fields() {
     let ((_backend, api), hooks) = (start().await, Hooks::start(convert).await);
@@ -168,7 +173,7 @@ async fn crd_selectable_fields() {
         watches.push(Lines::open(&api, &format!("{selector_uri}&watch=true"), "").await);
     }
     for (name, host_port) in [("a", "x:80"), ("b", "y:80")] {
-        assert_created(&post(&api, &collection_uri, &v1(name, host_port)).await);
+        assert_created(&post(&api, &collection_uri, &server_v1(name, host_port)).await);
     }
     for selector_uri in [&by_v1, &by_v2] {
         assert_eq!(
@@ -181,7 +186,7 @@ async fn crd_selectable_fields() {
         patch(
             &api,
             &format!("{collection_uri}/{name}"),
-            MERGE,
+            MERGE_PATCH,
             &json!({"hostPort": host_port}),
         )
         .await;

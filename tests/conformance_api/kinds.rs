@@ -3,7 +3,7 @@
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
-use super::{MERGE, assert_created};
+use super::{MERGE_PATCH, assert_created};
 use crate::support::client::{Api, Lines, event, get, names, patch, post, send, start};
 
 const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
@@ -29,18 +29,19 @@ async fn assert_discovered(api: &impl Api, uri: &str, has_status: bool) {
     );
 }
 
-/// Changes an object in every supported way, and then its status. A watch must see each step.
+/// Changes an object in every supported way, and then its status. A watch must see each step. `status` is null if the
+/// kind has no `/status`. A `status` without conditions is not written.
 async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     let (_backend, api) = start().await;
     assert_discovered(&api, uri, !status.is_null()).await;
-    let named = |name: &str| {
+    let object_named = |name: &str| {
         let mut object = object.clone();
         object["metadata"] = json!({"name": name, "labels": {"test": "yes"}});
         object
     };
     let mut watch = Lines::open(&api, &format!("{uri}?watch=true"), "application/json").await;
     for name in ["a", "b", "c"] {
-        assert_created(&post(&api, uri, &named(name)).await);
+        assert_created(&post(&api, uri, &object_named(name)).await);
         assert_eq!(watch.event().await, event("ADDED", name));
     }
     let object_uri = format!("{uri}/a");
@@ -51,12 +52,12 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
     assert_eq!(watch.event().await, event("MODIFIED", "a"));
     let label = |name: &str| json!({"metadata": {"labels": {name: "yes"}}});
     let json_patch = json!([{"op": "add", "path": "/metadata/labels/json", "value": "yes"}]);
-    let mut applied = label("applied");
+    let mut apply_body = label("applied");
     for field in ["apiVersion", "kind"] {
-        applied[field] = stored[field].clone();
+        apply_body[field] = stored[field].clone();
     }
     for (patch_type, patch_uri, change) in [
-        (MERGE, object_uri.clone(), label("merged")),
+        (MERGE_PATCH, object_uri.clone(), label("merged")),
         (
             "application/json-patch+json",
             object_uri.clone(),
@@ -70,7 +71,7 @@ async fn assert_all_writes_work(uri: &str, object: Value, status: Value) {
         (
             "application/apply-patch+yaml",
             format!("{object_uri}?fieldManager=me"),
-            applied,
+            apply_body,
         ),
     ] {
         let answer = patch(&api, &patch_uri, patch_type, &change).await;
@@ -113,7 +114,7 @@ async fn assert_status_writes(api: &impl Api, uri: &str, status: &Value) {
     let mut condition = status["conditions"][0].clone();
     condition["message"] = json!("patched");
     let change = json!({"status": {"conditions": [condition]}});
-    let patched = patch(api, &uri, MERGE, &change).await.json();
+    let patched = patch(api, &uri, MERGE_PATCH, &change).await.json();
     assert_eq!(patched["status"]["conditions"][0]["message"], "patched");
     assert_eq!(patched["spec"], spec);
 }
@@ -122,10 +123,12 @@ fn condition(name: &str) -> Value {
     json!({"type": name, "status": "True", "reason": "R", "message": "m", "lastTransitionTime": "2026-01-01T00:00:00Z"})
 }
 
+/// Generates one test of [`assert_all_writes_work`] for each row: the test's name, the collection's URI, the object,
+/// and its status.
 macro_rules! kinds {
-    ($($row:ident: $uri:expr, $object:tt, $status:tt;)*) => {$(
+    ($($test:ident: $uri:expr, $object:tt, $status:tt;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             assert_all_writes_work(&$uri, json!($object), json!($status)).await;
         }
     )*};
@@ -161,7 +164,7 @@ kinds! {
         {"template": {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}}}, null;
 }
 
-/// The devices of a claim are part of its status.
+/// A ResourceClaim supports all writes, but its spec cannot change. Its devices are written through `/status`.
 #[actix::test]
 async fn resourceclaim_crud() {
     let uri = format!("{RESOURCE_API}/namespaces/default/resourceclaims");
@@ -170,10 +173,10 @@ async fn resourceclaim_crud() {
     let (_backend, api) = start().await;
     let mut named_claim = claim.clone();
     named_claim["metadata"] = json!({"name": "a"});
-    let claimed = post(&api, &uri, &named_claim).await;
-    assert_created(&claimed);
-    assert!(claimed.header("warning").contains("no devices are given"));
-    let exactly = &claimed.json()["spec"]["devices"]["requests"][0]["exactly"];
+    let created = post(&api, &uri, &named_claim).await;
+    assert_created(&created);
+    assert!(created.header("warning").contains("no devices are given"));
+    let exactly = &created.json()["spec"]["devices"]["requests"][0]["exactly"];
     assert_eq!(
         (&exactly["allocationMode"], &exactly["count"]),
         (&json!("ExactCount"), &json!(1))
@@ -183,7 +186,7 @@ async fn resourceclaim_crud() {
     let patched = patch(
         &api,
         &status,
-        MERGE,
+        MERGE_PATCH,
         &json!({"status": {"devices": [device]}}),
     )
     .await;
@@ -198,7 +201,7 @@ async fn resourceclaim_crud() {
         Value::Null
     );
     let spec_patch = json!({"spec": {"devices": {"requests": []}}});
-    patch(&api, &format!("{uri}/a"), MERGE, &spec_patch)
+    patch(&api, &format!("{uri}/a"), MERGE_PATCH, &spec_patch)
         .await
         .fails(422, "Invalid");
     assert_all_writes_work(&uri, claim, json!({})).await;
@@ -219,13 +222,13 @@ fn event_named(name: &str) -> Value {
 async fn events_v1_lifecycle() {
     let (_backend, api) = start().await;
     assert_created(&post(&api, EVENTS, &event_named("e")).await);
-    let selected =
+    let with_selector =
         |uri: &str, selector: &str| format!("{uri}?fieldSelector={selector}%3Dtest-controller");
-    let core = "/api/v1/namespaces/default/events";
+    let core_events = "/api/v1/namespaces/default/events";
     for uri in [
         "/apis/events.k8s.io/v1/events".to_owned(),
-        selected(EVENTS, "reportingController"),
-        selected(core, "source"),
+        with_selector(EVENTS, "reportingController"),
+        with_selector(core_events, "source"),
     ] {
         assert_eq!(names(&get(&api, &uri).await.json()), ["e"], "{uri}");
     }
@@ -236,7 +239,7 @@ async fn events_v1_lifecycle() {
             assert_eq!(stored[field], *value);
         }
     }
-    let core_event = get(&api, &format!("{core}/e")).await.json();
+    let core_event = get(&api, &format!("{core_events}/e")).await.json();
     assert_eq!(
         (&core_event["message"], &core_event["apiVersion"]),
         (&stored["note"], &json!("v1"))
@@ -265,6 +268,7 @@ async fn events_v1_lifecycle() {
     assert!(names(&get(&api, EVENTS).await.json()).is_empty());
 }
 
+/// A collection of Events can be deleted with a label selector.
 #[actix::test]
 async fn events_v1_delete_many() {
     let (_backend, api) = start().await;
@@ -277,6 +281,7 @@ async fn events_v1_delete_many() {
     assert!(names(&get(&api, EVENTS).await.json()).is_empty());
 }
 
+/// Discovery lists resources for every version of every API group.
 #[actix::test]
 async fn discovery_group_resources() {
     let (_backend, api) = start().await;
@@ -307,6 +312,7 @@ fn pod(name: &str, class: &str) -> Value {
     json!({"metadata": {"name": name}, "spec": {"runtimeClassName": class, "containers": [{"name": "c", "image": "i"}]}})
 }
 
+/// A pod is refused if its RuntimeClass has never existed, or was deleted.
 #[actix::test]
 async fn runtimeclass_missing_and_runtimeclass_deleted() {
     let (_backend, api) = start().await;
@@ -338,6 +344,8 @@ async fn runtimeclass_missing_and_runtimeclass_deleted() {
     assert_rejected("later").await;
 }
 
+/// A CertificateSigningRequest supports all writes. Only `/approval_uri` can approve it, and only `/status` can set its
+/// certificate.
 #[actix::test]
 async fn csr_api() {
     let uri = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
@@ -359,25 +367,25 @@ async fn csr_api() {
             .into_iter()
             .flatten();
         conditions
-            .map(|one| one["type"].as_str().unwrap().to_owned())
+            .map(|condition| condition["type"].as_str().unwrap().to_owned())
             .collect()
     };
-    let (approval, status) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
+    let (approval_uri, status) = (format!("{uri}/r/approval"), format!("{uri}/r/status"));
     let patched = patch(
         &api,
-        &approval,
-        MERGE,
+        &approval_uri,
+        MERGE_PATCH,
         &json!({"status": {"conditions": [condition("Checked")]}}),
     )
     .await;
     assert_eq!(patched.code, 200, "{}", patched.text());
-    let mut stored = get(&api, &approval).await.json();
+    let mut stored = get(&api, &approval_uri).await.json();
     stored["status"]["conditions"]
         .as_array_mut()
         .unwrap()
         .push(condition("Approved"));
     stored["status"]["certificate"] = json!("b25seSBhIHNpZ25lciB3cml0ZXMgaXQ=");
-    let updated = send(&api, TestRequest::put().uri(&approval).set_json(&stored)).await;
+    let updated = send(&api, TestRequest::put().uri(&approval_uri).set_json(&stored)).await;
     assert_eq!(updated.code, 200, "{}", updated.text());
     let current = get(&api, &status).await.json();
     assert_eq!(condition_types(&current), ["Checked", "Approved"]);
@@ -387,7 +395,7 @@ async fn csr_api() {
     let certificate = k8s_openapi::ByteString(b"-----BEGIN CERTIFICATE-----".to_vec());
     let signed =
         json!({"status": {"certificate": certificate, "conditions": [condition("Denied")]}});
-    let patched = patch(&api, &status, MERGE, &signed).await;
+    let patched = patch(&api, &status, MERGE_PATCH, &signed).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     let mut stored = get(&api, &status).await.json();
     assert_eq!(stored["status"]["certificate"], json!(certificate));
@@ -403,7 +411,7 @@ async fn csr_api() {
     let updated = send(&api, TestRequest::put().uri(&status).set_json(&stored)).await;
     assert_eq!(condition_types(&updated.json()), ["Approved", "Updated"]);
     let clear_approval = json!({"status": {"conditions": []}});
-    patch(&api, &approval, MERGE, &clear_approval)
+    patch(&api, &approval_uri, MERGE_PATCH, &clear_approval)
         .await
         .fails(403, "Forbidden");
     assert_all_writes_work(uri, json!({ "spec": spec }), json!({})).await;

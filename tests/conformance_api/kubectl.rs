@@ -7,7 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::kubectl::{Kubectl, programs};
 
-/// Creates a ReplicationController and its two pods. The pods are created here, because no controller runs.
+/// Starts an API with a ReplicationController and its two pods, and returns a kubectl for that API. This function
+/// creates the pods itself, because no controller runs.
 async fn kubectl_with_pods(program: &Path) -> Kubectl {
     let kubectl = Kubectl::new(program).await;
     let spec = json!({"containers": [{"name": "store", "image": "store:1", "ports": [{"containerPort": 6379}]}]});
@@ -30,6 +31,7 @@ fn first_image(pod: &Value) -> &Value {
     &pod["spec"]["containers"][0]["image"]
 }
 
+/// `kubectl api-versions`, `cluster-info` and `version` print information about the server.
 #[actix::test]
 async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
     for program in programs() {
@@ -51,6 +53,7 @@ async fn kubectl_api_versions_and_kubectl_cluster_info_and_kubectl_version() {
     }
 }
 
+/// `kubectl describe` prints the usual fields of a pod, a ReplicationController, a Service, a node and a namespace.
 #[actix::test]
 async fn kubectl_describe() {
     for program in programs() {
@@ -107,6 +110,7 @@ async fn kubectl_describe() {
     }
 }
 
+/// `kubectl diff` shows a changed image.
 #[actix::test]
 async fn kubectl_diff() {
     for program in programs() {
@@ -126,6 +130,7 @@ async fn kubectl_diff() {
     }
 }
 
+/// `kubectl expose` creates a Service from a ReplicationController, and from another Service.
 #[actix::test]
 async fn kubectl_expose() {
     for program in programs() {
@@ -145,6 +150,7 @@ async fn kubectl_expose() {
     }
 }
 
+/// `kubectl label` adds and removes a label, and `kubectl patch` adds an annotation.
 #[actix::test]
 async fn kubectl_label_and_kubectl_patch() {
     for program in programs() {
@@ -173,6 +179,8 @@ async fn kubectl_label_and_kubectl_patch() {
     }
 }
 
+/// `kubectl run` creates a pod. A server-side dry run leaves the pod's image unchanged, and `kubectl replace` changes
+/// it.
 #[actix::test]
 async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
     for program in programs() {
@@ -186,8 +194,8 @@ async fn kubectl_run_and_kubectl_replace_and_kubectl_dry_run() {
             (&json!("i:1"), &json!("Never"))
         );
 
-        let image = r#"{"spec":{"containers":[{"name":"one","image":"i:2"}]}}"#;
-        let dry_run = ["patch", "pod", "one", "--dry-run=server", "-p", image];
+        let image_patch = r#"{"spec":{"containers":[{"name":"one","image":"i:2"}]}}"#;
+        let dry_run = ["patch", "pod", "one", "--dry-run=server", "-p", image_patch];
         kubectl.pipe(&dry_run, "").await.prints("patched");
         assert_eq!(first_image(&kubectl.get("pod one").await), "i:1");
 
@@ -209,6 +217,7 @@ async fn request_versions(mut stream: impl AsyncReadExt + AsyncWriteExt + Unpin)
     answer
 }
 
+/// `kubectl proxy` serves the API on a port that the kernel chooses, and on a Unix socket.
 #[actix::test]
 #[expect(
     clippy::disallowed_types,

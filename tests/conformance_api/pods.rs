@@ -4,10 +4,11 @@ use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
 use crate::support::client::{Api, Lines, get, names, patch, post, send, start};
-use crate::{MERGE, PODS, assert_created};
+use crate::{MERGE_PATCH, PODS, assert_created};
 
 const POD: &str = "/api/v1/namespaces/default/pods/p";
 
+/// The pod `p`, with one container that has these additional fields.
 fn pod(container: Value) -> Value {
     let mut container = container;
     container["name"] = json!("c");
@@ -17,10 +18,11 @@ fn pod(container: Value) -> Value {
 
 /// Binds the pod to a node.
 async fn bind(api: &impl Api) {
-    let node = json!({"target": {"kind": "Node", "name": "n1"}});
-    assert_created(&post(api, &format!("{POD}/binding"), &node).await);
+    let binding = json!({"target": {"kind": "Node", "name": "n1"}});
+    assert_created(&post(api, &format!("{POD}/binding"), &binding).await);
 }
 
+/// A pod whose requests equal its limits gets the QoS class `Guaranteed`.
 #[actix::test]
 async fn pod_qos_guaranteed() {
     let (_backend, api) = start().await;
@@ -33,7 +35,8 @@ async fn pod_qos_guaranteed() {
     );
 }
 
-/// The generation that a node reports as observed is tested in `agent/tests.rs`.
+/// A pod's generation starts at 1. It increases with each change of the spec and with the deletion, but not with a
+/// change of the labels. `src/agent/tests/assignments.rs` tests the `observedGeneration` that a node reports.
 #[actix::test]
 async fn generation_500_updates_and_generation_on_delete() {
     let (_backend, api) = start().await;
@@ -44,18 +47,19 @@ async fn generation_500_updates_and_generation_on_delete() {
     let generation = async || get(&api, POD).await.json()["metadata"]["generation"].clone();
     assert_eq!(generation().await, 1);
     for number in 2..=500 {
-        let change =
+        let spec_patch =
             json!({"spec": {"containers": [{"name": "c", "image": format!("i:{number}")}]}});
         let strategic = "application/strategic-merge-patch+json";
-        assert_eq!(patch(&api, POD, strategic, &change).await.code, 200);
+        assert_eq!(patch(&api, POD, strategic, &spec_patch).await.code, 200);
     }
     let label = json!({"metadata": {"labels": {"a": "2"}}});
-    assert_eq!(patch(&api, POD, MERGE, &label).await.code, 200);
+    assert_eq!(patch(&api, POD, MERGE_PATCH, &label).await.code, 200);
     assert_eq!(generation().await, 500);
     assert_eq!(send(&api, TestRequest::delete().uri(POD)).await.code, 200);
     assert_eq!(generation().await, 501);
 }
 
+/// A pod with invalid sysctl names is refused. The error names only the invalid ones.
 #[actix::test]
 async fn sysctl_invalid() {
     let (_backend, api) = start().await;
@@ -75,6 +79,7 @@ async fn sysctl_invalid() {
     }
 }
 
+/// A watch sees each step of a pod's creation and graceful deletion.
 #[actix::test]
 async fn pod_create_delete_watch() {
     let (_backend, api) = start().await;
@@ -102,24 +107,25 @@ async fn pod_create_delete_watch() {
     assert!(names(&get(&api, &selector_uri).await.json()).is_empty());
 }
 
+/// A pod and its status can be patched and updated, and a watch sees each change.
 #[actix::test]
 async fn pod_lifecycle_status_and_pod_status_patch() {
     let (_backend, api) = start().await;
     let mut watch = Lines::open(&api, &format!("{PODS}?watch=1"), "").await;
     assert_created(&post(&api, PODS, &pod(json!({}))).await);
     bind(&api).await;
-    let change = json!({"metadata": {"labels": {"b": "2"}}, "spec": {"containers": [{"name": "c", "image": "i:2"}]}});
+    let spec_patch = json!({"metadata": {"labels": {"b": "2"}}, "spec": {"containers": [{"name": "c", "image": "i:2"}]}});
     let strategic = "application/strategic-merge-patch+json";
-    assert_eq!(patch(&api, POD, strategic, &change).await.code, 200);
-    let status = format!("{POD}/status");
+    assert_eq!(patch(&api, POD, strategic, &spec_patch).await.code, 200);
+    let status_uri = format!("{POD}/status");
     let message = json!({"status": {"message": "patched"}});
-    assert_eq!(patch(&api, &status, MERGE, &message).await.code, 200);
+    assert_eq!(patch(&api, &status_uri, MERGE_PATCH, &message).await.code, 200);
     let mut stored = get(&api, POD).await.json();
     assert_eq!(stored["status"]["message"], "patched");
     assert_eq!(stored["spec"]["containers"][0]["image"], "i:2");
     stored["status"] =
         json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "False"}]});
-    let put = TestRequest::put().uri(&status).set_json(&stored);
+    let put = TestRequest::put().uri(&status_uri).set_json(&stored);
     assert_eq!(send(&api, put).await.code, 200);
     let force_delete = TestRequest::delete().uri(&format!("{PODS}?labelSelector=b%3D2"));
     assert_eq!(

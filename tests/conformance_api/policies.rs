@@ -1,11 +1,12 @@
-//! Tests admission policies: rules in CEL that the API server evaluates itself.
+//! Tests admission policies: rules in CEL that the API server evaluates itself. In the names of the tests, `vap` means
+//! ValidatingAdmissionPolicy and `map` means MutatingAdmissionPolicy.
 
 use serde_json::{Value, json};
 
-use super::{MERGE, assert_created, assert_lifecycle};
+use super::{MERGE_PATCH, assert_created, assert_lifecycle};
 use crate::support::client::{Api, get, patch, post, start};
 
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
+const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 
 fn deployment_rules() -> Value {
@@ -22,13 +23,15 @@ fn deployment(name: &str, replicas: u32) -> Value {
     json!({"metadata": {"name": name}, "spec": spec})
 }
 
-/// Creates a policy, and binds it to namespaces with the label `bound=yes`. Adds that label to the namespace `default`.
+/// Creates a policy for Deployments, and binds it to namespaces with the label `bound=yes`. Adds that label to the
+/// namespace `default`. `kind_prefix` is `validatingadmission` or `mutatingadmission`. `actions` are the binding's
+/// `validationActions`; they are null for a mutating policy.
 async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value, actions: Value) {
     spec["matchConstraints"] = deployment_rules();
     let policy = json!({"metadata": {"name": "p"}, "spec": spec});
-    assert_created(&post(api, &format!("{GROUP}/{kind_prefix}policies"), &policy).await);
+    assert_created(&post(api, &format!("{ADMISSION_API}/{kind_prefix}policies"), &policy).await);
     let labels = json!({"metadata": {"labels": {"bound": "yes"}}});
-    let labelled = patch(api, "/api/v1/namespaces/default", MERGE, &labels).await;
+    let labelled = patch(api, "/api/v1/namespaces/default", MERGE_PATCH, &labels).await;
     assert_eq!(labelled.code, 200);
     let match_resources = json!({"namespaceSelector": {"matchLabels": {"bound": "yes"}}});
     let mut spec = json!({"policyName": "p", "matchResources": match_resources});
@@ -39,26 +42,27 @@ async fn create_bound_policy(api: &impl Api, kind_prefix: &str, mut spec: Value,
     assert_created(
         &post(
             api,
-            &format!("{GROUP}/{kind_prefix}policybindings"),
+            &format!("{ADMISSION_API}/{kind_prefix}policybindings"),
             &binding,
         )
         .await,
     );
 }
 
-async fn assert_listed(plural: &str) {
+async fn assert_discovered(plural: &str) {
     let (_backend, api) = start().await;
-    let resources = get(&api, GROUP).await.json()["resources"].to_string();
+    let resources = get(&api, ADMISSION_API).await.json()["resources"].to_string();
     assert!(resources.contains(&format!("{plural:?}")), "{resources}");
 }
 
+/// Validating policies support all verbs, and have a `/status_uri`.
 #[actix::test]
 async fn vap_policy_api() {
-    assert_listed("validatingadmissionpolicies").await;
-    assert_listed("validatingadmissionpolicies/status").await;
+    assert_discovered("validatingadmissionpolicies").await;
+    assert_discovered("validatingadmissionpolicies/status").await;
     let spec =
         json!({"matchConstraints": deployment_rules(), "validations": [{"expression": "true"}]});
-    let uri = format!("{GROUP}/validatingadmissionpolicies");
+    let uri = format!("{ADMISSION_API}/validatingadmissionpolicies");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
     let (_backend, api) = start().await;
     assert_created(
@@ -69,43 +73,47 @@ async fn vap_policy_api() {
         )
         .await,
     );
-    let status = format!("{uri}/p/status");
+    let status_uri = format!("{uri}/p/status");
     let status_patch = json!({"status": {"observedGeneration": 1}});
     assert_eq!(
-        patch(&api, &status, MERGE, &status_patch).await.json()["status"],
+        patch(&api, &status_uri, MERGE_PATCH, &status_patch).await.json()["status"],
         status_patch["status"]
     );
     assert_eq!(
-        get(&api, &status).await.json()["status"],
+        get(&api, &status_uri).await.json()["status"],
         status_patch["status"]
     );
 }
 
+/// Bindings of validating policies support all verbs.
 #[actix::test]
 async fn vap_binding_api() {
-    assert_listed("validatingadmissionpolicybindings").await;
+    assert_discovered("validatingadmissionpolicybindings").await;
     let spec = json!({"policyName": "p", "validationActions": ["Deny"]});
-    let uri = format!("{GROUP}/validatingadmissionpolicybindings");
+    let uri = format!("{ADMISSION_API}/validatingadmissionpolicybindings");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
 
+/// Mutating policies support all verbs.
 #[actix::test]
 async fn map_policy_api() {
-    assert_listed("mutatingadmissionpolicies").await;
+    assert_discovered("mutatingadmissionpolicies").await;
     let expression = json!({"expression": "Object{}"});
     let mutation = json!({"patchType": "ApplyConfiguration", "applyConfiguration": expression});
     let spec = json!({"matchConstraints": deployment_rules(), "mutations": [mutation]});
-    let uri = format!("{GROUP}/mutatingadmissionpolicies");
+    let uri = format!("{ADMISSION_API}/mutatingadmissionpolicies");
     assert_lifecycle(&uri, json!({ "spec": spec })).await;
 }
 
+/// Bindings of mutating policies support all verbs.
 #[actix::test]
 async fn map_binding_api() {
-    assert_listed("mutatingadmissionpolicybindings").await;
-    let uri = format!("{GROUP}/mutatingadmissionpolicybindings");
+    assert_discovered("mutatingadmissionpolicybindings").await;
+    let uri = format!("{ADMISSION_API}/mutatingadmissionpolicybindings");
     assert_lifecycle(&uri, json!({"spec": {"policyName": "p"}})).await;
 }
 
+/// A validating policy refuses an invalid Deployment, but only in the namespaces that its binding selects.
 #[actix::test]
 async fn vap_checks_deployment() {
     let (_backend, api) = start().await;
@@ -131,17 +139,18 @@ async fn vap_checks_deployment() {
     );
     let cause = &refused["details"]["causes"][0]["message"];
     assert_eq!(cause, expected_message, "kubectl shows only the cause");
-    let scaled = json!({"spec": {"replicas": 1}});
+    let scale_down = json!({"spec": {"replicas": 1}});
     let uri = format!("{DEPLOYMENTS}/good");
-    patch(&api, &uri, MERGE, &scaled)
+    patch(&api, &uri, MERGE_PATCH, &scale_down)
         .await
         .fails(422, "Invalid");
-    let other = json!({"metadata": {"name": "other"}});
-    assert_created(&post(&api, "/api/v1/namespaces", &other).await);
+    let other_namespace = json!({"metadata": {"name": "other"}});
+    assert_created(&post(&api, "/api/v1/namespaces", &other_namespace).await);
     let other_namespace_uri = DEPLOYMENTS.replace("/default/", "/other/");
     assert_created(&post(&api, &other_namespace_uri, &deployment("bad", 1)).await);
 }
 
+/// Validations can use a policy's variables, and one variable can use another.
 #[actix::test]
 async fn vap_variables() {
     let (_backend, api) = start().await;
@@ -165,6 +174,7 @@ async fn vap_variables() {
         .fails(403, "Forbidden");
 }
 
+/// A policy's mutations are applied in order: the JSON patch sees the result of the apply configuration.
 #[actix::test]
 async fn map_mutates_deployment() {
     let (_backend, api) = start().await;
@@ -191,6 +201,7 @@ async fn map_mutates_deployment() {
     );
 }
 
+/// A mutating policy can add annotations.
 #[actix::test]
 async fn map_adds_annotations() {
     let (_backend, api) = start().await;

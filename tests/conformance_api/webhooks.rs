@@ -1,20 +1,25 @@
 //! Kubernetes' conformance tests of admission webhooks.
+//!
+//! The webhook server is in `support/hooks.rs`. The path of a webhook decides what it does. For example, `/` denies
+//! objects that are marked with `webhook-disallow`, `/never` denies everything, and `/stage-1` adds a key to a ConfigMap.
 
 use actix_web::test::TestRequest;
 use serde_json::{Value, json};
 
-use super::{MAPS, MERGE, PODS, assert_created};
+use super::{CONFIG_MAPS, MERGE_PATCH, PODS, assert_created};
 use crate::hooks::{
     MUTATING, VALIDATING, allowed_map, config_map_hook, configure, denied_map, hook, hooks,
 };
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schema};
 
-const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
+const ADMISSION_API: &str = "/apis/admissionregistration.k8s.io/v1";
+
 async fn delete(api: &impl Api, uri: &str) -> Answer {
     send(api, TestRequest::delete().uri(uri)).await
 }
 
+/// Discovery lists both kinds of webhook configurations.
 #[actix::test]
 async fn webhook_discovery() {
     let (_backend, api) = start().await;
@@ -26,7 +31,7 @@ async fn webhook_discovery() {
         versions[0]["groupVersion"],
         "admissionregistration.k8s.io/v1"
     );
-    let listed = get(&api, GROUP).await.json()["resources"].to_string();
+    let listed = get(&api, ADMISSION_API).await.json()["resources"].to_string();
     for plural in [
         "mutatingwebhookconfigurations",
         "validatingwebhookconfigurations",
@@ -35,6 +40,7 @@ async fn webhook_discovery() {
     }
 }
 
+/// A webhook can deny pods and ConfigMaps, except in an exempt namespace. A webhook that hangs makes the request fail.
 #[actix::test]
 async fn webhook_deny_pod_configmap() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -60,13 +66,13 @@ async fn webhook_deny_pod_configmap() {
     pod["metadata"]["labels"] = json!({});
     assert_created(&post(&api, PODS, &pod).await);
 
-    assert_eq!(post(&api, MAPS, &denied_map("a")).await.code, 403);
-    assert_created(&post(&api, MAPS, &allowed_map("a")).await);
-    let (uri, disallowed) = (format!("{MAPS}/a"), denied_map("a"));
+    assert_eq!(post(&api, CONFIG_MAPS, &denied_map("a")).await.code, 403);
+    assert_created(&post(&api, CONFIG_MAPS, &allowed_map("a")).await);
+    let (uri, disallowed) = (format!("{CONFIG_MAPS}/a"), denied_map("a"));
     let put = send(&api, TestRequest::put().uri(&uri).set_json(&disallowed)).await;
     assert_eq!(put.code, 403);
     assert_eq!(
-        patch(&api, &uri, MERGE, &json!({"data": disallowed["data"]}))
+        patch(&api, &uri, MERGE_PATCH, &json!({"data": disallowed["data"]}))
             .await
             .code,
         403
@@ -94,6 +100,7 @@ async fn webhook_deny_pod_configmap() {
     );
 }
 
+/// A webhook can deny `attach` without affecting `exec`.
 #[actix::test]
 async fn webhook_deny_attach() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -135,6 +142,7 @@ async fn webhook_deny_attach() {
     assert_eq!(connect("exec?command=ls").await.code, 101);
 }
 
+/// A webhook can deny a CustomResourceDefinition.
 #[actix::test]
 async fn webhook_deny_crd() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -146,36 +154,38 @@ async fn webhook_deny_crd() {
         "customresourcedefinitions",
     );
     configure(&api, VALIDATING, "deny", json!([crd_hook])).await;
-    let mut unwanted = definition(&schema());
-    unwanted["metadata"]["labels"] = json!({"webhook-e2e-test": "webhook-disallow"});
-    assert_eq!(post(&api, DEFINITIONS, &unwanted).await.code, 403);
+    let mut denied_definition = definition(&schema());
+    denied_definition["metadata"]["labels"] = json!({"webhook-e2e-test": "webhook-disallow"});
+    assert_eq!(post(&api, DEFINITIONS, &denied_definition).await.code, 403);
     assert!(names(&get(&api, DEFINITIONS).await.json()).is_empty());
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
 }
 
+/// A webhook can deny the creation, the update and the deletion of a custom resource.
 #[actix::test]
 async fn webhook_deny_custom_resource() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     assert_created(&post(&api, DEFINITIONS, &definition(&schema())).await);
     let operations = json!(["CREATE", "UPDATE", "DELETE"]);
     let cron_tab_hook = hook(hooks.at("/"), operations, "stable.example.com", "crontabs");
-    let marked = json!({"metadata": {"labels": {"webhook-e2e-test": "webhook-disallow"}}});
-    let mut tab = cron_tab("a", &json!({}));
-    assert_created(&post(&api, CRON_TABS, &tab).await);
+    let add_deny_label = json!({"metadata": {"labels": {"webhook-e2e-test": "webhook-disallow"}}});
+    let mut object = cron_tab("a", &json!({}));
+    assert_created(&post(&api, CRON_TABS, &object).await);
     let uri = format!("{CRON_TABS}/a");
-    assert_eq!(patch(&api, &uri, MERGE, &marked).await.code, 200);
+    assert_eq!(patch(&api, &uri, MERGE_PATCH, &add_deny_label).await.code, 200);
     configure(&api, VALIDATING, "deny", json!([cron_tab_hook])).await;
     assert_eq!(delete(&api, &uri).await.code, 403);
     assert_eq!(delete(&api, CRON_TABS).await.code, 403);
     let scale_patch = json!({"spec": {"replicas": 2}});
-    assert_eq!(patch(&api, &uri, MERGE, &scale_patch).await.code, 403);
-    tab["metadata"] = json!({"name": "b", "labels": marked["metadata"]["labels"]});
-    assert_eq!(post(&api, CRON_TABS, &tab).await.code, 403);
-    let unmarked = json!({"metadata": {"labels": null}});
-    assert_eq!(patch(&api, &uri, MERGE, &unmarked).await.code, 200);
+    assert_eq!(patch(&api, &uri, MERGE_PATCH, &scale_patch).await.code, 403);
+    object["metadata"] = json!({"name": "b", "labels": add_deny_label["metadata"]["labels"]});
+    assert_eq!(post(&api, CRON_TABS, &object).await.code, 403);
+    let remove_labels = json!({"metadata": {"labels": null}});
+    assert_eq!(patch(&api, &uri, MERGE_PATCH, &remove_labels).await.code, 200);
     assert_eq!(delete(&api, &uri).await.code, 200);
 }
 
+/// Requests fail if their webhook cannot be called. Here the webhook's certificate is not trusted.
 #[actix::test]
 async fn webhook_fail_closed() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -183,7 +193,7 @@ async fn webhook_fail_closed() {
     config.as_object_mut().unwrap().remove("caBundle");
     configure(&api, VALIDATING, "closed", json!([config_map_hook(config)])).await;
     for name in ["a", "b"] {
-        let response = post(&api, MAPS, &allowed_map(name)).await;
+        let response = post(&api, CONFIG_MAPS, &allowed_map(name)).await;
         let response = response.fails(500, "InternalError")["message"].to_string();
         assert!(response.contains("failed calling webhook"), "{response}");
     }
@@ -193,14 +203,15 @@ async fn webhook_fail_closed() {
     );
 }
 
+/// A mutating webhook with `reinvocationPolicy: IfNeeded` is called again after another webhook changes the object.
 #[actix::test]
 async fn webhook_mutation_order() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     // Configurations are ordered by name, so the stage 2 webhook (in `a`) is called first. The stage 1 webhook (in `b`)
     // then changes the object, so the stage 2 webhook is called again.
-    let mut second = config_map_hook(hooks.at("/stage-2"));
-    second["reinvocationPolicy"] = json!("IfNeeded");
-    configure(&api, MUTATING, "a", json!([second])).await;
+    let mut stage_2_hook = config_map_hook(hooks.at("/stage-2"));
+    stage_2_hook["reinvocationPolicy"] = json!("IfNeeded");
+    configure(&api, MUTATING, "a", json!([stage_2_hook])).await;
     configure(
         &api,
         MUTATING,
@@ -208,13 +219,14 @@ async fn webhook_mutation_order() {
         json!([config_map_hook(hooks.at("/stage-1"))]),
     )
     .await;
-    let created = post(&api, MAPS, &allowed_map("m")).await.json();
+    let created = post(&api, CONFIG_MAPS, &allowed_map("m")).await.json();
     let expected =
         json!({"mutation-start": "yes", "mutation-stage-1": "yes", "mutation-stage-2": "yes"});
     assert_eq!(created["data"], expected);
     assert_eq!(hooks.paths(), ["/stage-2", "/stage-1", "/stage-2"]);
 }
 
+/// A container that a webhook adds gets the default values too.
 #[actix::test]
 async fn webhook_mutate_then_default() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -233,6 +245,7 @@ async fn webhook_mutate_then_default() {
     assert_eq!(added["terminationMessagePolicy"], "File");
 }
 
+/// A webhook can add fields to a custom resource. Added fields that are not in the schema are pruned.
 #[actix::test]
 async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -250,6 +263,7 @@ async fn webhook_mutate_custom_resource_and_webhook_mutate_pruned() {
     assert_eq!(spec.get("unknown"), None);
 }
 
+/// A webhook still mutates a custom resource after the resource's storage version has changed.
 #[actix::test]
 async fn webhook_mutate_storage_switch() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -276,7 +290,7 @@ async fn webhook_mutate_storage_switch() {
     let response = patch(&api, &uri, "application/json-patch+json", &store_as_v2).await;
     assert_eq!(response.code, 200, "{}", response.text());
     let uri = format!("{}/a", CRON_TABS.replace("/v1/", "/v2/"));
-    let patched = patch(&api, &uri, MERGE, &json!({"spec": {"replicas": 3}})).await;
+    let patched = patch(&api, &uri, MERGE_PATCH, &json!({"spec": {"replicas": 3}})).await;
     assert_eq!(patched.code, 200, "{}", patched.text());
     let spec = json!({"cronSpec": "* * * * */5", "color": "red", "image": "added", "replicas": 3});
     assert_eq!(patched.json()["spec"], spec);
@@ -286,6 +300,7 @@ async fn webhook_mutate_storage_switch() {
     assert_eq!(request["requestKind"]["version"], "v2");
 }
 
+/// A webhook is not called for an object that fails its `matchConditions`.
 #[actix::test]
 async fn webhook_skip_by_condition() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -294,7 +309,7 @@ async fn webhook_skip_by_condition() {
         json!([{"name": "not-me", "expression": "object.metadata.name != 'skip-me'"}]);
     configure(&api, MUTATING, "a", json!([config_map_hook])).await;
     for (name, is_changed) in [("skip-me", false), ("other", true)] {
-        let created = post(&api, MAPS, &allowed_map(name)).await.json();
+        let created = post(&api, CONFIG_MAPS, &allowed_map(name)).await.json();
         assert_eq!(
             created["data"]["mutation-stage-1"] == "yes",
             is_changed,
@@ -303,6 +318,7 @@ async fn webhook_skip_by_condition() {
     }
 }
 
+/// A configuration is refused if one of its `matchConditions` is invalid CEL.
 #[actix::test]
 async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -310,8 +326,8 @@ async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
         let mut config_map_hook = config_map_hook(hooks.at("/"));
         config_map_hook["matchConditions"] =
             json!([{"name": "bad", "expression": "... [] bad expression"}]);
-        let refused = json!({"metadata": {"name": "a"}, "webhooks": [config_map_hook]});
-        let response = post(&api, uri, &refused).await.fails(422, "Invalid");
+        let invalid_config = json!({"metadata": {"name": "a"}, "webhooks": [config_map_hook]});
+        let response = post(&api, uri, &invalid_config).await.fails(422, "Invalid");
         assert!(
             response["message"]
                 .as_str()
@@ -322,6 +338,7 @@ async fn webhook_mutating_bad_cel_and_webhook_validating_bad_cel() {
     }
 }
 
+/// The `matchConditions` of a webhook are stored, and can be updated.
 #[actix::test]
 async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_stored() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -348,10 +365,11 @@ async fn webhook_mutating_conditions_stored_and_webhook_validating_conditions_st
     }
 }
 
+/// Configurations can be listed and deleted by label. After the deletion, their webhooks have no effect.
 #[actix::test]
 async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    let selected = |uri: &str| format!("{uri}?labelSelector=test%3Dyes");
+    let with_selector = |uri: &str| format!("{uri}?labelSelector=test%3Dyes");
     for (uri, path, object) in [
         (MUTATING, "/stage-1", allowed_map("m")),
         (VALIDATING, "/", denied_map("m")),
@@ -365,19 +383,20 @@ async fn webhook_mutating_list_delete_and_webhook_validating_list_delete() {
             )
             .await;
         }
-        assert_eq!(names(&get(&api, &selected(uri)).await.json()).len(), 10);
-        let response = post(&api, MAPS, &object).await;
-        let is_altered = response.json()["data"]["mutation-stage-1"] == "yes";
-        assert!(response.code == 403 || is_altered, "{}", response.text());
-        assert_eq!(delete(&api, &selected(uri)).await.code, 200);
-        delete(&api, &format!("{MAPS}/m")).await;
-        let without_hook = post(&api, MAPS, &object).await;
+        assert_eq!(names(&get(&api, &with_selector(uri)).await.json()).len(), 10);
+        let response = post(&api, CONFIG_MAPS, &object).await;
+        let is_changed = response.json()["data"]["mutation-stage-1"] == "yes";
+        assert!(response.code == 403 || is_changed, "{}", response.text());
+        assert_eq!(delete(&api, &with_selector(uri)).await.code, 200);
+        delete(&api, &format!("{CONFIG_MAPS}/m")).await;
+        let without_hook = post(&api, CONFIG_MAPS, &object).await;
         assert_created(&without_hook);
         assert_eq!(without_hook.json()["data"], object["data"]);
-        delete(&api, &format!("{MAPS}/m")).await;
+        delete(&api, &format!("{CONFIG_MAPS}/m")).await;
     }
 }
 
+/// An update or a patch of a webhook's rules takes effect at once.
 #[actix::test]
 async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -395,10 +414,10 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
         )
         .await;
         assert_eq!(updated.code, 200, "{}", updated.text());
-        let without_hook = post(&api, MAPS, &object).await;
+        let without_hook = post(&api, CONFIG_MAPS, &object).await;
         assert_created(&without_hook);
         assert_eq!(without_hook.json()["data"], object["data"]);
-        delete(&api, &format!("{MAPS}/m")).await;
+        delete(&api, &format!("{CONFIG_MAPS}/m")).await;
         let restore_create = json!([{"op": "replace", "path": "/webhooks/0/rules/0/operations", "value": ["CREATE"]}]);
         let patched = patch(
             &api,
@@ -408,14 +427,15 @@ async fn webhook_mutating_rule_change_and_webhook_validating_rule_change() {
         )
         .await;
         assert_eq!(patched.code, 200, "{}", patched.text());
-        let response = post(&api, MAPS, &object).await;
-        let is_altered = response.json()["data"]["mutation-stage-1"] == "yes";
-        assert!(response.code == 403 || is_altered, "{}", response.text());
+        let response = post(&api, CONFIG_MAPS, &object).await;
+        let is_changed = response.json()["data"]["mutation-stage-1"] == "yes";
+        assert!(response.code == 403 || is_changed, "{}", response.text());
         delete(&api, &config_uri).await;
-        delete(&api, &format!("{MAPS}/m")).await;
+        delete(&api, &format!("{CONFIG_MAPS}/m")).await;
     }
 }
 
+/// A webhook that exceeds its timeout makes the request fail, unless its `failurePolicy` is `Ignore`.
 #[actix::test]
 async fn webhook_timeout_policy() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -435,12 +455,13 @@ async fn webhook_timeout_policy() {
     configure(&api, VALIDATING, "slow", slow_hooks.into()).await;
     let write = async |name: &str| {
         let metadata = json!({"name": name, "labels": {"for": name}});
-        post(&api, MAPS, &json!({"metadata": metadata})).await.code
+        post(&api, CONFIG_MAPS, &json!({"metadata": metadata})).await.code
     };
     let codes = futures::join!(write("fail"), write("ignore"), write("wait"));
     assert_eq!(codes, (500, 201, 201));
 }
 
+/// Webhooks are not called for webhook configurations, so a webhook can neither change them nor prevent their deletion.
 #[actix::test]
 async fn webhook_cannot_touch_itself() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
@@ -454,11 +475,11 @@ async fn webhook_cannot_touch_itself() {
     };
     configure(&api, MUTATING, "m", json!([catch_all_hook()])).await;
     configure(&api, VALIDATING, "v", json!([catch_all_hook()])).await;
-    let sent = config_map_hook(hooks.at("/"));
-    let later = configure(&api, VALIDATING, "later", json!([sent]))
+    let sent_hook = config_map_hook(hooks.at("/"));
+    let later = configure(&api, VALIDATING, "later", json!([sent_hook]))
         .await
         .json();
-    assert_eq!(later["webhooks"][0]["clientConfig"], sent["clientConfig"]);
+    assert_eq!(later["webhooks"][0]["clientConfig"], sent_hook["clientConfig"]);
     for (uri, name) in [(VALIDATING, "later"), (MUTATING, "m"), (VALIDATING, "v")] {
         assert_eq!(delete(&api, &format!("{uri}/{name}")).await.code, 200);
     }

@@ -1,5 +1,6 @@
-//! Tests pod certificates (`podCertificate`). The test acts as the signer, and forwards the requests of the node's
-//! [`Renewal`] to the API. `src/actors/tests/pod_certificates.rs` tests the same with complete nodes.
+//! Tests pod certificates (`podCertificate`). A [`Renewal`] is the part of a node that creates a pod's key and
+//! certificate request. The test forwards that request to the API, and acts as the signer.
+//! `src/actors/tests/pod_certificates.rs` tests the same with complete nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,15 +46,16 @@ struct RequestKey(Vec<u8>, &'static SignatureAlgorithm);
 
 impl RequestKey {
     /// Extracts the key, which is the first DER bit string in the request. The key's length tells its algorithm.
-    fn of(stub: &[u8]) -> Self {
-        let found = stub.windows(3).enumerate().find_map(|(at, head)| {
+    fn of(pkcs10_request: &[u8]) -> Self {
+        let found = pkcs10_request.windows(3).enumerate().find_map(|(at, head)| {
             let algorithm = match head {
+                // The header of a bit string: the tag 3, the length, and the number of unused bits.
                 [3, 33, 0] => &rcgen::PKCS_ED25519,
                 [3, 66, 0] => &rcgen::PKCS_ECDSA_P256_SHA256,
                 [3, 98, 0] => &rcgen::PKCS_ECDSA_P384_SHA384,
                 _ => return None,
             };
-            let key = &stub[at + 3..][..usize::from(head[1]) - 1];
+            let key = &pkcs10_request[at + 3..][..usize::from(head[1]) - 1];
             Some(Self(key.to_vec(), algorithm))
         });
         found.unwrap()
@@ -97,7 +99,7 @@ impl Signer {
     /// Issues the certificate for a PodCertificateRequest. Returns the request with its new status.
     async fn sign(&self, api: &impl Api, request: &Value) -> Value {
         let spec = &request["spec"];
-        let stub: ByteString = serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
+        let pkcs10_request: ByteString = serde_json::from_value(spec["stubPKCS10Request"].clone()).unwrap();
         let pod = spec["podName"].as_str().unwrap();
         let path = spec["unverifiedUserAnnotations"][PATH_ANNOTATION]
             .as_str()
@@ -109,7 +111,7 @@ impl Signer {
         let date = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
         (leaf.not_before, leaf.not_after) = (date(self.not_before), date(not_after));
         let leaf = leaf
-            .signed_by(&RequestKey::of(&stub.0), &self.authority)
+            .signed_by(&RequestKey::of(&pkcs10_request.0), &self.authority)
             .unwrap();
         let time = |seconds: u64| Timestamp::from_second(seconds as i64).unwrap();
         let status = json!({"status": {
@@ -129,14 +131,15 @@ impl Signer {
 }
 
 /// The files that a pod has read from its volume.
-struct Files {
+struct VolumeFiles {
     key: PrivateKeyDer<'static>,
     chain: Vec<CertificateDer<'static>>,
     roots: Arc<RootCertStore>,
 }
 
-impl Files {
-    fn read(printed: &str) -> Self {
+impl VolumeFiles {
+    /// Parses the output of [`PRINT_FILES`].
+    fn parse(printed: &str) -> Self {
         let [bundle, key, chain, trusted, _] = printed.split("@\n").collect::<Vec<_>>()[..] else {
             panic!("{printed}");
         };
@@ -188,6 +191,8 @@ fn spiffe_uri(certificate: &[u8]) -> &str {
     std::str::from_utf8(&certificate[at..][..usize::from(certificate[at - 1])]).unwrap()
 }
 
+/// A projected volume with a pod certificate and the signer's trust bundle. `overrides` is merged into the
+/// `podCertificate` source.
 fn volume(overrides: &Value) -> Value {
     let mut source = json!({"signerName": SIGNER, "keyType": "ECDSAP256",
         "credentialBundlePath": "bundle", "keyPath": "key", "certificateChainPath": "chain"});
@@ -202,7 +207,7 @@ async fn run_pod_and_read_files<A: Api>(
     signer: &Signer,
     name: &str,
     overrides: Value,
-) -> Files {
+) -> VolumeFiles {
     let pod = cluster
         .create_pod(name, volume(&overrides), PRINT_FILES, json!({}))
         .await;
@@ -211,17 +216,18 @@ async fn run_pod_and_read_files<A: Api>(
         ConfigError::Certificate { .. }
     ));
     let mut renewal = Renewal::new(carrier::sources(&pod).next().unwrap());
-    let stub = renewal.begin_request(0, &Entropy::from_system()).unwrap();
+    let pkcs10_request = renewal.begin_request(0, &Entropy::from_system()).unwrap();
     let stored = get(&cluster.api, &format!("{PODS}/{name}")).await.json();
-    let named = |name: &str| json!({"metadata": {"name": name, "uid": "1"}});
+    let object_named = |name: &str| json!({"metadata": {"name": name, "uid": "1"}});
     let request = renewal
         .source()
-        .request(&stored, &named("default"), &named("n1"), &stub);
+        .request(&stored, &object_named("default"), &object_named("n1"), &pkcs10_request);
     let created = post(&cluster.api, REQUESTS, &request).await;
     assert_created(&created);
-    let answered = signer.sign(&cluster.api, &created.json()).await;
-    assert!(renewal.on_answered(Some(Verdict::of(&answered)), 0, Timestamp::UNIX_EPOCH));
+    let signed_request = signer.sign(&cluster.api, &created.json()).await;
+    assert!(renewal.on_answered(Some(Verdict::of(&signed_request)), 0, Timestamp::UNIX_EPOCH));
 
+    // The agent keeps the key and the certificate beside the pod's tokens, in the pseudo-Secret `TOKENS`.
     let mut assignment = cluster.assignment(&pod).await;
     let token_data = assignment.secrets[TOKENS].pairs();
     let token_data = token_data.map(|pair| (pair.key.to_owned(), ByteString(pair.value.to_vec())));
@@ -234,11 +240,11 @@ async fn run_pod_and_read_files<A: Api>(
         .insert(TOKENS.to_owned(), Arc::new(secret.into()));
     let ids = cluster.start(&assignment).await.unwrap();
     assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
-    Files::read(&log(cluster.runtime, &ids[0], LogQuery::default()).await)
+    VolumeFiles::parse(&log(cluster.runtime, &ids[0], LogQuery::default()).await)
 }
 
 /// Connects a client to a server with mutual TLS, and returns the server's greeting, which names the client.
-async fn greeting(server: &Files, client: &Files) -> String {
+async fn mutual_tls_greeting(server: &VolumeFiles, client: &VolumeFiles) -> String {
     let server_config =
         ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
     let server_config = server_config
@@ -267,6 +273,7 @@ async fn greeting(server: &Files, client: &Files) -> String {
     received
 }
 
+/// Two pods can use their certificates for mutual TLS, with different key types.
 #[actix::test]
 async fn podcertificate_mtls() {
     with_cluster!(cluster => {
@@ -274,11 +281,12 @@ async fn podcertificate_mtls() {
         let server = run_pod_and_read_files(&cluster, &signer, "server", json!({})).await;
         for (name, key) in [("client-a", "ED25519"), ("client-b", "ECDSAP384")] {
             let client = run_pod_and_read_files(&cluster, &signer, name, json!({"keyType": key})).await;
-            assert_eq!(greeting(&server, &client).await, format!("hello, spiffe://example.com/{name}"));
+            assert_eq!(mutual_tls_greeting(&server, &client).await, format!("hello, spiffe://example.com/{name}"));
         }
     });
 }
 
+/// The signer receives the `userAnnotations` of the volume.
 #[actix::test]
 async fn podcertificate_annotations() {
     with_cluster!(cluster => {
@@ -288,6 +296,7 @@ async fn podcertificate_annotations() {
     });
 }
 
+/// The default of `maxExpirationSeconds` is 24 hours.
 #[actix::test]
 async fn podcertificate_default_life() {
     with_cluster!(cluster => {
@@ -296,6 +305,7 @@ async fn podcertificate_default_life() {
     });
 }
 
+/// The signer receives the `maxExpirationSeconds` of the volume.
 #[actix::test]
 async fn podcertificate_set_life() {
     with_cluster!(cluster => {
@@ -305,18 +315,19 @@ async fn podcertificate_set_life() {
     });
 }
 
-/// Asserts that the API accepts `limit` as `maxExpirationSeconds`, and refuses `beyond`.
-async fn assert_limit(limit: u64, beyond: u64, rule: &str) {
+/// Asserts that the API accepts `limit` as `maxExpirationSeconds`, and refuses `beyond_limit`. The error message must
+/// contain `comparison`.
+async fn assert_limit(limit: u64, beyond_limit: u64, comparison: &str) {
     let (_backend, api) = start().await;
     let pod = |seconds: u64| {
         let mut volume = volume(&json!({"maxExpirationSeconds": seconds}));
         volume["name"] = json!("v");
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}], "volumes": [volume]}})
     };
-    let refused = post(&api, PODS, &pod(beyond)).await.fails(422, "Invalid");
+    let refused = post(&api, PODS, &pod(beyond_limit)).await.fails(422, "Invalid");
     let expected = format!(
-        "spec.volumes[0].projected.sources[0].podCertificate.maxExpirationSeconds: Invalid value: {beyond}: \
-         if provided, maxExpirationSeconds must be {rule} {limit}"
+        "spec.volumes[0].projected.sources[0].podCertificate.maxExpirationSeconds: Invalid value: {beyond_limit}: \
+         if provided, maxExpirationSeconds must be {comparison} {limit}"
     );
     assert!(
         refused["message"].as_str().unwrap().contains(&expected),
@@ -325,11 +336,13 @@ async fn assert_limit(limit: u64, beyond: u64, rule: &str) {
     assert_created(&post(&api, PODS, &pod(limit)).await);
 }
 
+/// `maxExpirationSeconds` may be at most 91 days.
 #[actix::test]
 async fn podcertificate_life_too_long() {
     assert_limit(7_862_400, 7_862_401, "<=").await;
 }
 
+/// `maxExpirationSeconds` must be at least one hour.
 #[actix::test]
 async fn podcertificate_life_too_short() {
     assert_limit(3_600, 3_599, ">=").await;

@@ -20,9 +20,9 @@ fn script(script: &str, overrides: &Value) -> Value {
 /// Generates one test for each row. A row has the container, the rest of the pod's spec, and the expected output. The
 /// ConfigMap `m` and the Secret `s` exist.
 macro_rules! output_tests {
-    ($($row:ident: $container:expr, $spec:tt => $printed:expr;)*) => {$(
+    ($($test:ident: $container:expr, $spec:tt => $printed:expr;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let (exit, printed) = cluster.create_map_and_secret().await.run_to_exit($container, json!($spec)).await;
                 assert_eq!((exit.code, printed.as_str()), (0, $printed));
@@ -72,21 +72,23 @@ output_tests! {
 /// A script that prints all variables. It reads `/proc`, because the shell drops variables with a dot in their name.
 const PRINT_ENV: &str = "tr '\\0' ' ' </proc/self/environ; true";
 
-/// The output of [`PRINT_ENV`] if each key is imported with three prefixes, sorted by name.
+/// The output of [`PRINT_ENV`], sorted by name, if each key is imported with three prefixes.
 const PREFIXED_ENV: &str = "$_-.!data-1=value-1 $_-.!path.to.data-2=value-2 1-2.3_data-1=value-1 1-2.3_path.to.data-2=value-2 \
     HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin a:b#data-1=value-1 a:b#path.to.data-2=value-2 ";
 
-/// The output of [`PRINT_ENV`] if the container has the variables in `overrides` besides the usual ones.
-fn expected_env(overrides: &str) -> String {
+/// The output of [`PRINT_ENV`] if the container has `variables` besides the usual ones.
+fn expected_env(variables: &str) -> String {
     format!(
-        "HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin {overrides} "
+        "HOME=/ HOSTNAME=p PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin {variables} "
     )
 }
 
+/// The container fields for one variable with this `valueFrom`.
 fn variable(name: &str, from: &Value) -> Value {
     json!({"env": [{"name": name, "valueFrom": from}]})
 }
 
+/// The container fields that set the variable `K` to a field of the pod.
 fn field_env(path: &str) -> Value {
     variable("K", &json!({"fieldRef": {"fieldPath": path}}))
 }
@@ -109,18 +111,20 @@ fn resource_env(resources: &Value) -> Value {
     json!({"resources": resources, "env": fields.map(variable)})
 }
 
-/// Mounts the volume `v` twice: completely at `/whole`, and with a `subPathExpr` at `/part`.
-fn sub_path_mounts(name: &str, path: &str) -> Value {
+/// Mounts the volume `v` twice: completely at `/whole`, and with `sub_path_expr` at `/part`. The expression can use the
+/// variables `POD_NAME` and `ANNOTATION`.
+fn sub_path_mounts(pod_name: &str, sub_path_expr: &str) -> Value {
     let annotation = json!({"fieldRef": {"fieldPath": "metadata.annotations['path']"}});
     json!({
-        "env": [{"name": "POD_NAME", "value": name}, {"name": "ANNOTATION", "valueFrom": annotation}],
+        "env": [{"name": "POD_NAME", "value": pod_name}, {"name": "ANNOTATION", "valueFrom": annotation}],
         "volumeMounts": [
-            {"name": "v", "mountPath": "/part", "subPathExpr": path},
+            {"name": "v", "mountPath": "/part", "subPathExpr": sub_path_expr},
             {"name": "v", "mountPath": "/whole"},
         ],
     })
 }
 
+/// Variables can contain the pod's name, namespace, IP address and uid.
 #[actix::test]
 async fn downward_env_name_ip_and_downward_env_uid() {
     with_cluster!(cluster => {
@@ -140,7 +144,7 @@ async fn subpathexpr_absolute_and_subpathexpr_backticks() {
         for (number, value) in ["/tmp", "..", "`..`/.."].into_iter().enumerate() {
             let spec = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
             let pod = cluster.create_pod_with(script("true", &sub_path_mounts(value, "$(POD_NAME)")), spec).await;
-            let refused = cluster.try_to_run(&pod).await;
+            let refused = cluster.try_run(&pod).await;
             assert_eq!(refused, Err(ConfigError::Path(value.to_owned())), "{number}");
             for sandbox in cluster.runtime.list().await.unwrap().sandboxes {
                 cluster.runtime.remove_sandbox(&sandbox.id).await.unwrap();
@@ -162,7 +166,7 @@ async fn subpathexpr_repaired_and_subpathexpr_write() {
         );
         let spec = json!({"volumes": [{"name": "v", "emptyDir": {}}]});
         let pod = cluster.create_pod_with(container, spec).await;
-        let refused = cluster.try_to_run(&pod).await.unwrap_err();
+        let refused = cluster.try_run(&pod).await.unwrap_err();
         assert_eq!(refused, ConfigError::Path("/foo".to_owned()));
         for sandbox in cluster.runtime.list().await.unwrap().sandboxes {
             cluster.runtime.remove_sandbox(&sandbox.id).await.unwrap();
@@ -185,6 +189,7 @@ async fn subpathexpr_repaired_and_subpathexpr_write() {
     });
 }
 
+/// The node provides a container's `/etc/hosts`, unless the container mounts its own file there.
 #[actix::test]
 async fn managed_etc_hosts() {
     with_cluster!(cluster => {
@@ -208,9 +213,9 @@ async fn managed_etc_hosts() {
 
 /// Generates one test for each row: a script, more container fields, the exit code, and the termination message.
 macro_rules! termination_message_tests {
-    ($($row:ident: $script:literal $container:tt, $code:literal => $message:literal;)*) => {$(
+    ($($test:ident: $script:literal $container:tt, $code:literal => $message:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let (exit, _) = cluster.run_to_exit(script($script, &json!($container)), json!({})).await;
                 assert_eq!((exit.code, exit.message.as_str()), ($code, $message));

@@ -16,7 +16,8 @@ const SIGNER: &str = "example.com/s";
 const PRINT_COUNTS: &str = "cd /v; for file in *; do echo $file $(grep -c BEGIN $file); done";
 
 /// A PEM text that the API accepts as a CA certificate. Each `number` gives a different certificate.
-fn authority(number: u8) -> String {
+fn ca_certificate(number: u8) -> String {
+    // This is not a complete certificate. It has only a number and the extension `basicConstraints` with `CA: true`.
     let der = [
         0x30, 17, 0x02, 1, number, 0x06, 3, 0x55, 0x1d, 0x13, 1, 1, 0xff, 4, 5, 0x30, 3, 1, 1, 0xff,
     ];
@@ -29,7 +30,7 @@ fn authority(number: u8) -> String {
 
 async fn create_bundle(api: &impl Api, name: &str, signer: &str, label: &str, number: u8) {
     let metadata = json!({"name": name, "labels": {"is": label}});
-    let spec = json!({"signerName": signer, "trustBundle": authority(number)});
+    let spec = json!({"signerName": signer, "trustBundle": ca_certificate(number)});
     assert_created(&post(api, BUNDLES, &json!({"metadata": metadata, "spec": spec})).await);
 }
 
@@ -41,6 +42,7 @@ async fn create_bundles(api: &impl Api) {
     }
 }
 
+/// A projected volume with these `clusterTrustBundle` sources.
 fn projected(sources: &[Value]) -> Value {
     let sources = sources
         .iter()
@@ -48,25 +50,29 @@ fn projected(sources: &[Value]) -> Value {
     json!({"projected": {"sources": sources.collect::<Value>()}})
 }
 
+/// An optional source that selects the bundles of [`SIGNER`] by their labels.
 fn source_by_signer(path: &str, selector: Value) -> Value {
     json!({"path": path, "signerName": SIGNER, "labelSelector": selector, "optional": true})
 }
 
+/// A volume can select one bundle by name, or several bundles by signer and labels.
 #[actix::test]
 async fn trustbundle_mount_one_and_trustbundle_mount_several() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
-        let live = json!({"matchLabels": {"is": "live"}});
+        let live_selector = json!({"matchLabels": {"is": "live"}});
         let sources = [
             json!({"path": "named", "name": "one"}),
             json!({"path": "missing", "name": "gone", "optional": true}),
-            source_by_signer("live", live),
+            source_by_signer("live", live_selector),
         ];
         let printed = cluster.script_output(projected(&sources), &format!("{PRINT_COUNTS}; cat named"), json!({})).await;
-        assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", authority(1)));
+        assert_eq!(printed, format!("live 2\nmissing 0\nnamed 1\n{}", ca_certificate(1)));
     });
 }
 
+/// An empty selector matches all bundles of the signer, and a null selector matches none. An optional source without a
+/// match gives an empty file.
 #[actix::test]
 async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no_match_optional_and_trustbundle_nil_selector_optional()
  {
@@ -83,18 +89,19 @@ async fn trustbundle_signer_all_and_trustbundle_signer_labels_and_trustbundle_no
     });
 }
 
+/// A volume cannot be written while a required source matches no bundle.
 #[actix::test]
 async fn trustbundle_missing_blocks_and_trustbundle_no_match_blocks() {
     with_cluster!(cluster => {
         create_bundles(&cluster.api).await;
         let mut no_match = source_by_signer("p", json!({"matchLabels": {"is": "new"}}));
         no_match["optional"] = json!(false);
-        for (name, source, missing) in [
+        for (name, source, missing_name) in [
             ("a", json!({"path": "p", "name": "gone"}), "gone"),
             ("b", no_match, SIGNER),
         ] {
             let pod = cluster.create_pod(name, projected(&[source]), "true", json!({})).await;
-            let expected = ConfigError::Missing { kind: "clustertrustbundle", name: missing.to_owned() };
+            let expected = ConfigError::Missing { kind: "clustertrustbundle", name: missing_name.to_owned() };
             assert_eq!(cluster.volume_error(&pod).await, expected);
         }
     });
@@ -102,6 +109,7 @@ async fn trustbundle_missing_blocks_and_trustbundle_no_match_blocks() {
 
 const BUNDLE_COUNT: u8 = 150;
 
+/// Runs a pod that mounts each bundle in a separate volume, and asserts that the pod sees all certificates.
 async fn assert_one_volume_per_bundle<A: Api>(cluster: &Cluster<'_, A>) {
     let volume = |number: u8| {
         let mut volume = projected(&[json!({"path": "p", "name": format!("b{number}")})]);
@@ -120,6 +128,7 @@ async fn assert_one_volume_per_bundle<A: Api>(cluster: &Cluster<'_, A>) {
     assert_eq!((exit.code, printed.as_str()), (0, "150\n"));
 }
 
+/// A pod can mount 150 bundles: as separate files, merged into one file, and as separate volumes.
 #[actix::test]
 async fn trustbundle_mount_many() {
     with_cluster!(cluster => {

@@ -39,20 +39,20 @@ fn source(kind: &str, source: Value, default_mode: Option<i32>) -> Value {
 
 /// Generates one test for each row: the kind of source, its fields, the volume's mode, more pod fields, the file, and
 /// the script's expected output.
-macro_rules! files {
-    ($($row:ident: $kind:literal $fields:tt $mode:expr, $more:tt, $file:literal => $printed:literal;)*) => {$(
+macro_rules! file_tests {
+    ($($test:ident: $kind:literal $fields:tt $mode:expr, $pod_overrides:tt, $file:literal => $printed:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let volume = source($kind, json!($fields), $mode);
-                let printed = cluster.create_map_and_secret().await.script_output(volume, &print_file_script($file), json!($more)).await;
+                let printed = cluster.create_map_and_secret().await.script_output(volume, &print_file_script($file), json!($pod_overrides)).await;
                 assert_eq!(printed, $printed);
             });
         }
     )*};
 }
 
-files! {
+file_tests! {
     configmap_volume: "configMap" {"name": "m"} None, {}, "data-1" => "644\nvalue-1";
     configmap_volume_nonroot: "configMap" {"name": "m"} None, {"spec": {"securityContext": {"runAsUser": 1000}}}, "data-1" => "644\nvalue-1";
     configmap_volume_defaultmode: "configMap" {"name": "m"} Some(0o400), {}, "data-1" => "400\nvalue-1";
@@ -77,8 +77,9 @@ files! {
     projected_secret_items_mode: "projected-secret" {"name": "s", "items": [{"key": "data-1", "path": "new-path", "mode": 256}]} None, {}, "new-path" => "400\nvalue-1";
 }
 
-/// One test for each pod field, in a `downwardAPI` volume and in a projected one.
-macro_rules! pod_fields {
+/// Generates two tests for each row: one with a `downwardAPI` volume and one with a projected volume. A row has the
+/// names of both tests, the volume's item, its default mode, the container's resources, and the expected output.
+macro_rules! downward_api_tests {
     ($($plain:ident $projected:ident: $item:tt $mode:expr, $resources:tt => $printed:literal;)*) => {$(
         #[actix::test]
         async fn $plain() {
@@ -104,16 +105,16 @@ async fn assert_pod_field(
         let volume = source(kind, json!({"items": [item]}), mode);
         let pod = cluster.create_pod("p", volume, &print_file_script("file"), json!({})).await;
         // `create_pod` merges extra fields into the pod, but a merge cannot change one item of the container list.
-        let mut value = serde_json::to_value(&pod).unwrap();
-        value["spec"]["containers"][0]["resources"] = resources;
-        let pod: Pod = serde_json::from_value(value).unwrap();
+        let mut pod_json = serde_json::to_value(&pod).unwrap();
+        pod_json["spec"]["containers"][0]["resources"] = resources;
+        let pod: Pod = serde_json::from_value(pod_json).unwrap();
         let ids = cluster.run(&pod).await;
         assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
         assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, expected);
     });
 }
 
-pod_fields! {
+downward_api_tests! {
     downward_volume_name projected_downward_name: {"fieldRef": {"fieldPath": "metadata.name"}} None, {} => "644\np";
     downward_volume_defaultmode projected_downward_defaultmode: {"fieldRef": {"fieldPath": "metadata.name"}} Some(0o400), {} => "400\np";
     downward_volume_item_mode projected_downward_item_mode: {"fieldRef": {"fieldPath": "metadata.name"}, "mode": 256} None, {} => "400\np";
@@ -125,28 +126,28 @@ pod_fields! {
     downward_volume_memory_default projected_downward_memory_default: {"resourceFieldRef": {"containerName": "c", "resource": "limits.memory"}} None, {} => "644\n1073741824";
 }
 
-/// One test for each combination of medium, user and mode.
-macro_rules! empty_dirs {
-    ($($row:ident: $medium:literal $user:literal $mode:literal;)*) => {$(
+/// Generates one test for each row: the volume's medium, the user's id, and the mode of a file that the pod creates.
+macro_rules! empty_dir_tests {
+    ($($test:ident: $medium:literal $user:literal $mode:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let volume = json!({"emptyDir": {"medium": $medium}});
                 let script = concat!(
                     "umask 0; grep -c ' /v tmpfs' /proc/mounts; stat -c %a /v; echo content > /v/f; chmod ", $mode,
                     " /v/f; stat -c '%a %u' /v/f; cat /v/f"
                 );
-                let more = json!({"spec": {"securityContext": {"runAsUser": $user}}});
+                let pod_overrides = json!({"spec": {"securityContext": {"runAsUser": $user}}});
                 let script = format!("{{ {script}; }} || true");
-                let printed = cluster.script_output(volume, &script, more).await;
-                let mounts = u8::from($medium == "Memory");
-                assert_eq!(printed, format!("{mounts}\n777\n{} {}\ncontent\n", $mode, $user));
+                let printed = cluster.script_output(volume, &script, pod_overrides).await;
+                let tmpfs_mounts = u8::from($medium == "Memory");
+                assert_eq!(printed, format!("{tmpfs_mounts}\n777\n{} {}\ncontent\n", $mode, $user));
             });
         }
     )*};
 }
 
-empty_dirs! {
+empty_dir_tests! {
     emptydir_root_0644_disk: "" 0 "644";
     emptydir_root_0666_disk: "" 0 "666";
     emptydir_root_0777_disk: "" 0 "777";
@@ -161,22 +162,24 @@ empty_dirs! {
     emptydir_nonroot_0777_memory_and_emptydir_mode_memory: "Memory" 1001 "777";
 }
 
+/// Two containers of a pod share an `emptyDir` volume.
 #[actix::test]
 async fn emptydir_shared() {
     with_cluster!(cluster => {
         let script = "until cat /v/f 2>/dev/null; do sleep 0.1; done";
         let pod = cluster.create_pod("p", json!({"emptyDir": {}}), script, json!({})).await;
-        let mut value = serde_json::to_value(&pod).unwrap();
-        let mut writer = value["spec"]["containers"][0].clone();
+        let mut pod_json = serde_json::to_value(&pod).unwrap();
+        let mut writer = pod_json["spec"]["containers"][0].clone();
         writer["name"] = json!("writer");
         writer["command"][3] = json!("echo hello > /v/t; mv /v/t /v/f");
-        value["spec"]["containers"].as_array_mut().unwrap().push(writer);
-        let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
+        pod_json["spec"]["containers"].as_array_mut().unwrap().push(writer);
+        let ids = cluster.run(&serde_json::from_value(pod_json).unwrap()).await;
         assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
         assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, "hello\n");
     });
 }
 
+/// A ConfigMap volume has files for both `data` and `binaryData`.
 #[actix::test]
 async fn configmap_volume_binary() {
     with_cluster!(cluster => {
@@ -187,7 +190,8 @@ async fn configmap_volume_binary() {
     });
 }
 
-/// `src/agent/testscripts/images` tests that the agent pulls such an image first.
+/// An `image` volume contains the image's files. `src/agent/testscripts/images` tests that the agent pulls the image
+/// first.
 #[actix::test]
 async fn image_volume() {
     with_cluster!(cluster => {
@@ -199,9 +203,9 @@ async fn image_volume() {
 
 /// Tests that mount the same object in two volumes of a pod.
 macro_rules! mount_twice_tests {
-    ($($row:ident: $kind:literal $name:literal;)*) => {$(
+    ($($test:ident: $kind:literal $name:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let volume = source($kind, json!({"name": $name}), None);
                 let mut other = volume.clone();
@@ -209,11 +213,11 @@ macro_rules! mount_twice_tests {
                 let script = "cat /v/data-1 /w/data-1";
                 cluster.create_map_and_secret().await;
                 let pod = cluster.create_pod("p", volume, script, json!({})).await;
-                let mut value = serde_json::to_value(&pod).unwrap();
-                value["spec"]["volumes"].as_array_mut().unwrap().push(other);
-                let mounts = value["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
+                let mut pod_json = serde_json::to_value(&pod).unwrap();
+                pod_json["spec"]["volumes"].as_array_mut().unwrap().push(other);
+                let mounts = pod_json["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
                 mounts.push(json!({"name": "w", "mountPath": "/w"}));
-                let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
+                let ids = cluster.run(&serde_json::from_value(pod_json).unwrap()).await;
                 assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
                 assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, "value-1value-1");
             });
@@ -228,17 +232,18 @@ mount_twice_tests! {
     projected_secret_twice: "projected-secret" "s";
 }
 
-const MERGE: &str = "application/merge-patch+json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
 
-/// Tests in which a file changes while the pod runs, because its source object changes.
+/// Generates tests in which a file changes while the pod runs. A row has the kind of source, its fields, the file, the
+/// old content, the URI of the object to patch, the patch, and the new content.
 macro_rules! update_tests {
-    ($($row:ident: $kind:literal $fields:tt $file:literal, $before:literal -> $uri:expr, $patch:tt => $after:literal;)*) => {$(
+    ($($test:ident: $kind:literal $fields:tt $file:literal, $before:literal -> $uri:expr, $patch:tt => $after:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let script = format!("while sleep 0.1; do cat /v/{}; echo; done", $file);
                 let change = async |api: &_| {
-                    let patched = patch(api, &$uri, MERGE, &json!($patch)).await;
+                    let patched = patch(api, &$uri, MERGE_PATCH, &json!($patch)).await;
                     assert_eq!(patched.code, 200, "{}", patched.text());
                 };
                 let volume = source($kind, json!($fields), None);
@@ -259,16 +264,16 @@ update_tests! {
 
 /// Tests of optional sources. When the source object is created, its files appear. When it is deleted, they disappear.
 macro_rules! optional_source_tests {
-    ($($row:ident: $kind:literal $uri:ident $name:literal;)*) => {$(
+    ($($test:ident: $kind:literal $uri:ident $name:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let script = "while sleep 0.1; do echo \"[$(ls /v)]\"; done";
-                let late = source($kind, json!({"name": "late", "optional": true}), None);
+                let late_volume = source($kind, json!({"name": "late", "optional": true}), None);
                 let change_objects = async |api: &_| {
                     assert_created(&post(api, $uri, &json!({"metadata": {"name": "late"}, "data": {"came": "YQ=="}})).await);
                 };
-                cluster.assert_volume_updates(late, script, "[]", change_objects, "came").await;
+                cluster.assert_volume_updates(late_volume, script, "[]", change_objects, "came").await;
                 let pod = cluster.create_map_and_secret().await.create_pod("q", source($kind, json!({"name": $name, "optional": true}), None), script, json!({})).await;
                 let ids = cluster.run(&pod).await;
                 await_text(cluster.runtime, &ids[0], "data-1").await;
@@ -290,6 +295,7 @@ optional_source_tests! {
     projected_secret_optional: "projected-secret" SECRETS "s";
 }
 
+/// One projected volume can combine a ConfigMap, a Secret and the downward API.
 #[actix::test]
 async fn projected_all_sources() {
     with_cluster!(cluster => {
@@ -305,6 +311,7 @@ async fn projected_all_sources() {
     });
 }
 
+/// A pod gets the Secret of its own namespace, although another namespace has a Secret with the same name.
 #[actix::test]
 async fn secret_volume_own_namespace() {
     with_cluster!(cluster => {
@@ -318,6 +325,7 @@ async fn secret_volume_own_namespace() {
     });
 }
 
+/// Five pods start at the same time, each with a Secret volume and 50 ConfigMap volumes.
 #[actix::test]
 async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
     with_cluster!(cluster => {
@@ -326,18 +334,18 @@ async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
         let mut pods = Vec::new();
         for name in ["a", "b", "c", "d", "e"] {
             let pod = cluster.create_pod(name, secret.clone(), "cat /v/data-1 /m*/data-1 | wc -c", json!({})).await;
-            let mut value = serde_json::to_value(&pod).unwrap();
+            let mut pod_json = serde_json::to_value(&pod).unwrap();
             for number in 0..50 {
                 let name = format!("m{number}");
-                let volumes = value["spec"]["volumes"].as_array_mut().unwrap();
+                let volumes = pod_json["spec"]["volumes"].as_array_mut().unwrap();
                 volumes.push(json!({"name": name, "configMap": {"name": "m"}}));
-                let mounts = value["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
+                let mounts = pod_json["spec"]["containers"][0]["volumeMounts"].as_array_mut().unwrap();
                 mounts.push(json!({"name": name, "mountPath": format!("/{name}")}));
             }
-            pods.push(serde_json::from_value::<Pod>(value).unwrap());
+            pods.push(serde_json::from_value::<Pod>(pod_json).unwrap());
         }
-        let started = pods.iter().map(|pod| cluster.run(pod));
-        for ids in futures::future::join_all(started).await {
+        let pod_starts = pods.iter().map(|pod| cluster.run(pod));
+        for ids in futures::future::join_all(pod_starts).await {
             assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
             let printed = log(cluster.runtime, &ids[0], LogQuery::default()).await;
             assert_eq!(printed.trim(), (51 * "value-1".len()).to_string());
@@ -346,19 +354,19 @@ async fn secret_and_configmap_volumes_and_many_configmap_volumes() {
 }
 
 /// Tests that mount one file of a volume, over an existing file or at a new path.
-macro_rules! sub_paths {
-    ($($row:ident: $kind:literal $fields:tt $sub_path:literal at $target:literal => $printed:literal;)*) => {$(
+macro_rules! sub_path_tests {
+    ($($test:ident: $kind:literal $fields:tt $sub_path:literal at $target:literal => $printed:literal;)*) => {$(
         #[actix::test]
-        async fn $row() {
+        async fn $test() {
             with_cluster!(cluster => {
                 let volume = source($kind, json!($fields), None);
                 let script = concat!("cat ", $target);
                 cluster.create_map_and_secret().await;
                 let pod = cluster.create_pod("p", volume, script, json!({})).await;
-                let mut value = serde_json::to_value(&pod).unwrap();
-                value["spec"]["containers"][0]["volumeMounts"] =
+                let mut pod_json = serde_json::to_value(&pod).unwrap();
+                pod_json["spec"]["containers"][0]["volumeMounts"] =
                     json!([{"name": "v", "mountPath": $target, "subPath": $sub_path}]);
-                let ids = cluster.run(&serde_json::from_value(value).unwrap()).await;
+                let ids = cluster.run(&serde_json::from_value(pod_json).unwrap()).await;
                 assert_eq!(wait_for_exit(cluster.runtime, &ids[0]).await.code, 0);
                 assert_eq!(log(cluster.runtime, &ids[0], LogQuery::default()).await, $printed);
             });
@@ -366,7 +374,7 @@ macro_rules! sub_paths {
     )*};
 }
 
-sub_paths! {
+sub_path_tests! {
     subpath_configmap: "configMap" {"name": "m"} "data-1" at "/new/file" => "value-1";
     subpath_configmap_over_file: "configMap" {"name": "m"} "data-1" at "/bin/hostname" => "value-1";
     subpath_secret: "secret" {"name": "s"} "data-1" at "/new/file" => "value-1";

@@ -30,23 +30,23 @@ use tokio::time::Instant;
 pub const KAGERO: &str = env!("CARGO_BIN_EXE_kagero");
 /// A cluster must form within this time, on a busy machine and in a debug build.
 pub const FORMATION_TIMEOUT: Duration = Duration::from_secs(90);
-/// Time limit for everything that does not wait for the failure detector.
+/// Time limit for one step of a test, unless the step waits for the cluster to detect a lost node.
 pub const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to check a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until `check` succeeds and returns its result. Panics after `timeout`, with the last error.
+/// Calls `check` until it succeeds, and returns its result. After `timeout`, panics with `what` and the last error.
 pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result<T, String>) -> T {
     let deadline = Instant::now() + timeout;
     loop {
         match check() {
-            Ok(found) => return found,
+            Ok(result) => return result,
             Err(error) => assert!(
                 Instant::now() < deadline,
                 "{what}, within {timeout:?}: {error}"
             ),
         }
-        pause();
+        sleep_between_polls();
     }
 }
 
@@ -54,11 +54,11 @@ pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Result
     clippy::disallowed_methods,
     reason = "these suites run real processes in real time"
 )]
-fn pause() {
+fn sleep_between_polls() {
     std::thread::sleep(POLL_INTERVAL);
 }
 
-/// Blocks until a request of the program's own client has finished.
+/// Blocks until a future has finished, such as a request of Kagero's [`Client`].
 pub fn block_on<T>(request: impl Future<Output = T>) -> T {
     actix_rt::System::new().block_on(request)
 }
@@ -78,7 +78,7 @@ pub fn client(address: &str) -> Client {
 }
 
 /// The cluster's status, according to this node.
-pub fn status_of(node: &NodeLine) -> Result<ClusterStatus, String> {
+pub fn status_of(node: &NodeProcess) -> Result<ClusterStatus, String> {
     let status = block_on(client(&node.api).get("/kagero/v1/status"));
     let status = status.map_err(|error| error.to_string())?;
     serde_json::from_value(status).map_err(|error| error.to_string())
@@ -90,56 +90,58 @@ pub fn signal(pid: u32, signal: Signal) {
 }
 
 /// Whether a process exists.
-pub fn exists(pid: u32) -> bool {
+pub fn process_exists(pid: u32) -> bool {
     Path::new(&format!("/proc/{pid}")).exists()
 }
 
-/// What `kagero dev` printed about a node.
+/// The name, process id and API address of a node, as `kagero dev` prints them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeLine {
+pub struct NodeProcess {
     pub name: String,
     pub pid: u32,
-    /// `host:port`.
+    /// The API's address, as `host:port`.
     pub api: String,
 }
 
 /// A running `kagero dev` process. Dropping this value stops the process.
 pub struct Dev {
     child: Option<Child>,
-    files: TempDir,
+    /// The home directory of `kagero dev` and kubectl. It also has the files with the process's output.
+    home: TempDir,
 }
 
 impl Dev {
     /// Starts `kagero dev` and waits until it is ready.
     pub fn start(nodes: usize, runtime: &str) -> Self {
-        let files = tempfile::tempdir().unwrap();
-        let file = |name: &str| fs::File::create(files.path().join(name)).unwrap();
+        let home = tempfile::tempdir().unwrap();
+        let file = |name: &str| fs::File::create(home.path().join(name)).unwrap();
         let child = Command::new(KAGERO)
             .args(["dev", "--runtime", runtime, "--nodes", &nodes.to_string()])
-            .env("HOME", files.path())
+            .env("HOME", home.path())
             .stdout(file("stdout"))
             .stderr(file("stderr"))
             .spawn()
             .unwrap();
         let mut dev = Self {
             child: Some(child),
-            files,
+            home,
         };
         until("dev is ready", FORMATION_TIMEOUT, || {
-            let ended = dev.child.as_mut().unwrap().try_wait().unwrap();
-            assert!(ended.is_none(), "dev ended:\n{}", dev.output("stderr"));
+            let exit_status = dev.child.as_mut().unwrap().try_wait().unwrap();
+            assert!(exit_status.is_none(), "dev ended:\n{}", dev.output("stderr"));
             let is_ready = dev.output("stdout").contains("export KUBECONFIG=");
             is_ready.then_some(()).ok_or_else(|| dev.output("stderr"))
         });
         dev
     }
 
+    /// The process's output so far. `stream` is `stdout` or `stderr`.
     fn output(&self, stream: &str) -> String {
-        fs::read_to_string(self.files.path().join(stream)).unwrap()
+        fs::read_to_string(self.home.path().join(stream)).unwrap()
     }
 
     /// All nodes, each with the latest values that `kagero dev` printed for it.
-    pub fn nodes(&self) -> Vec<NodeLine> {
+    pub fn nodes(&self) -> Vec<NodeProcess> {
         let mut nodes = BTreeMap::new();
         for line in self.output("stdout").lines() {
             let (name, rest) = line.split_once(' ').unwrap_or((line, ""));
@@ -149,14 +151,14 @@ impl Dev {
                 let pid = pid.parse().unwrap();
                 let mut kubeconfigs = KUBECONFIGS.lock().unwrap();
                 kubeconfigs.insert(api.clone(), self.kubeconfig());
-                nodes.insert(name.clone(), NodeLine { name, pid, api });
+                nodes.insert(name.clone(), NodeProcess { name, pid, api });
             }
         }
         nodes.into_values().collect()
     }
 
     /// The node of this name.
-    pub fn node(&self, name: &str) -> NodeLine {
+    pub fn node(&self, name: &str) -> NodeProcess {
         let nodes = self.nodes();
         let found = nodes.iter().find(|node| node.name == name);
         found
@@ -193,7 +195,7 @@ impl Dev {
         let mut command = Command::new("kubectl");
         command
             .args(arguments)
-            .env("HOME", self.files.path())
+            .env("HOME", self.home.path())
             .env("KUBECONFIG", self.kubeconfig());
         command
     }
@@ -212,9 +214,9 @@ impl Dev {
         serde_json::from_str(&self.kubectl_ok(&arguments)).unwrap()
     }
 
-    /// Writes a manifest to a file for kubectl.
+    /// Writes a manifest to a file for kubectl, and returns the file's path.
     pub fn manifest(&self, text: &str) -> String {
-        let path = self.files.path().join("manifest.yaml");
+        let path = self.home.path().join("manifest.yaml");
         fs::write(&path, text).unwrap();
         path.to_str().unwrap().to_owned()
     }
@@ -226,7 +228,7 @@ impl Dev {
         let status = self.signal_and_wait(Signal::INT).unwrap();
         assert_eq!(status.code(), Some(0), "{}", self.output("stderr"));
         for node in nodes {
-            assert!(!exists(node.pid), "{} still runs", node.name);
+            assert!(!process_exists(node.pid), "{} still runs", node.name);
         }
         assert!(
             !directory.exists(),
@@ -268,7 +270,7 @@ pub fn web_manifest() -> String {
 }
 
 /// Imports this machine's static busybox into Docker as `busybox:1.36`, unless the image exists.
-pub fn busybox_image() {
+pub fn import_busybox_image() {
     let inspected = Command::new("docker")
         .args(["image", "inspect", "busybox:1.36"])
         .output()
@@ -279,11 +281,11 @@ pub fn busybox_image() {
     let root = tempfile::tempdir().unwrap();
     let bin = root.path().join("bin");
     fs::create_dir(&bin).unwrap();
-    let found = ["/bin/busybox", "/usr/bin/busybox"]
+    let busybox = ["/bin/busybox", "/usr/bin/busybox"]
         .into_iter()
         .find(|path| Path::new(path).exists());
     fs::copy(
-        found.expect("tests/run should have installed busybox-static"),
+        busybox.expect("tests/run should have installed busybox-static"),
         bin.join("busybox"),
     )
     .unwrap();

@@ -6,13 +6,13 @@ use serde_json::json;
 use crate::dev::{STEP_TIMEOUT, signal, until};
 use crate::network_lab::{Lab, Setup};
 use crate::{
-    addresses, all_answer, await_event, await_only_responders, has_event, http, service, services,
+    addresses, await_all_pods_answer, await_event, await_only_responders, check_event, with_port_80, service, cluster_with_services,
 };
 
 #[test]
 fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {
     let mut lab = Lab::new(1, Setup::IPV4);
-    for (route, flag) in [
+    for (route, range_in_message) in [
         ("10.42.200.0/24", "--pod-cidr: range 10.42.0.0/16"),
         ("10.43.7.0/24", "--service-cidr: range 10.43.0.0/16"),
     ] {
@@ -21,7 +21,7 @@ fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {
         let log = until("the node exits", STEP_TIMEOUT, || {
             lab.failure(1).ok_or_else(String::new)
         });
-        assert!(log.contains(&format!("{flag} overlaps {route}")), "{log}");
+        assert!(log.contains(&format!("{range_in_message} overlaps {route}")), "{log}");
         lab.on("n1", &format!("ip route del {route}"));
     }
     assert_eq!(lab.on("n1", "nft list tables"), "");
@@ -29,14 +29,15 @@ fn a_node_refuses_cidrs_that_overlap_a_route_of_its_machine() {
 
 #[test]
 fn a_cluster_survives_a_rule_flush_a_firewall_and_a_dead_machine() {
-    let lab = services();
-    all_answer(&lab, "pod-1", "web");
+    let lab = cluster_with_services();
+    await_all_pods_answer(&lab, "pod-1", "web");
     a_secret_without_a_key_pair_is_reported(&lab);
     flushed_policies_return_while_services_keep_changing(&lab);
     a_firewall_is_reported_with_the_command_that_opens_it(&lab);
     a_machine_dies_while_connections_are_open(&lab);
 }
 
+/// The Ingress must still serve plain HTTP, here at the second node's address.
 fn a_secret_without_a_key_pair_is_reported(lab: &Lab) {
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
     lab.apply(&[
@@ -46,10 +47,11 @@ fn a_secret_without_a_key_pair_is_reported(lab: &Lab) {
             "spec": {"defaultBackend": backend, "tls": [{"hosts": ["a.example.com"], "secretName": "no-pair"}]}}),
     ]);
     await_event(lab, "site", "no-pair");
-    all_answer(lab, "pod-1", "10.77.2.2");
+    await_all_pods_answer(lab, "pod-1", "10.77.2.2");
 }
 
-/// A node checks its kernel rules periodically. Here Services change faster than that, which must not delay the check.
+/// A node periodically checks its kernel rules, and restores missing ones. Here a Service changes more often than the
+/// check runs. These changes must not delay the check.
 fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     let spec = json!({"podSelector": {"matchLabels": {"name": "nobody"}}});
     lab.apply(&[
@@ -58,55 +60,55 @@ fn flushed_policies_return_while_services_keep_changing(lab: &Lab) {
     let has_policies = || lab.try_on("n2", "nft list table ip kagero_policies");
     until("the policy is in force", STEP_TIMEOUT, has_policies);
     let mut port = 1_000;
-    let mut change = || {
+    let mut change_service = || {
         port += 1;
         let spec = json!({"selector": {"app": "web"}, "ports": [{"port": port, "targetPort": 80}]});
         lab.apply(&[service("changing", spec)]);
     };
-    change();
-    all_answer(lab, "pod-2", "changing:1001");
-    change();
+    change_service();
+    await_all_pods_answer(lab, "pod-2", "changing:1001");
+    change_service();
     lab.on("n2", "nft flush ruleset");
     until("the policy is back", STEP_TIMEOUT, || {
-        change();
+        change_service();
         has_policies()
     });
-    all_answer(lab, "pod-2", "web");
+    await_all_pods_answer(lab, "pod-2", "web");
 }
 
-/// Sets up the firewall like a ufw on which the administrator has opened only the TCP ports.
+/// Imitates the firewall ufw, in which the administrator has opened only the TCP ports.
 fn a_firewall_is_reported_with_the_command_that_opens_it(lab: &Lab) {
-    let allowed =
+    let allow_commands =
         ["-p tcp", "-i lo"].map(|filter| format!("iptables-nft -A INPUT {filter} -j ACCEPT"));
     lab.on(
         "n2",
-        &format!("{}; iptables-nft -P INPUT DROP", allowed.join("; ")),
+        &format!("{}; iptables-nft -P INPUT DROP", allow_commands.join("; ")),
     );
-    let remote_pod = http(&addresses(lab, "pod-3")[0]);
+    let remote_pod = with_port_80(&addresses(lab, "pod-3")[0]);
     for (address, command) in [("web", "from 10.42.0.0/16"), (&remote_pod, "7443/udp")] {
         until("an Event has the command", STEP_TIMEOUT, || {
             let response = lab.run_in("pod-2", &format!("curl -sS -m 1 http://{address}/"));
             response.unwrap_err();
-            has_event(lab, "n2", &format!("`ufw allow {command}`"))
+            check_event(lab, "n2", &format!("`ufw allow {command}`"))
         });
     }
     lab.on("n2", "iptables-nft -A INPUT -s 10.42.0.0/16 -j ACCEPT; iptables-nft -A INPUT -p udp --dport 7443 -j ACCEPT");
-    all_answer(lab, "pod-2", "web");
+    await_all_pods_answer(lab, "pod-2", "web");
 }
 
 fn a_machine_dies_while_connections_are_open(lab: &Lab) {
-    let pods = [2, 3].map(|number| {
+    let services = [2, 3].map(|number| {
         let spec = json!({"selector": {"name": format!("pod-{number}")}, "ports": [{"port": 80}]});
         service(&format!("only-{number}"), spec)
     });
-    lab.apply(&pods);
+    lab.apply(&services);
     await_only_responders(lab, "pod-1", "only-2", &["pod-2"]);
     await_only_responders(lab, "pod-1", "only-3", &["pod-3"]);
     std::thread::scope(|scope| {
-        let slow = |name| {
+        let start_slow_request = |name| {
             scope.spawn(move || lab.run_in("pod-1", &format!("curl -sS -m 25 http://{name}/slow")))
         };
-        let [living, dead] = ["only-2", "only-3"].map(slow);
+        let [request_to_n2, request_to_n3] = ["only-2", "only-3"].map(start_slow_request);
         until("both connections are open", STEP_TIMEOUT, || {
             let sockets = lab.run_in("pod-1", "busybox netstat -tn")?;
             (sockets.matches("ESTABLISHED").count() == 2)
@@ -115,8 +117,8 @@ fn a_machine_dies_while_connections_are_open(lab: &Lab) {
         });
         lab.on("n3", "ip link set eth0 down");
         signal(lab.pid(3), Signal::KILL);
-        assert_eq!(living.join().unwrap().unwrap(), "pod-2\n");
-        dead.join().unwrap().unwrap_err();
+        assert_eq!(request_to_n2.join().unwrap().unwrap(), "pod-2\n");
+        request_to_n3.join().unwrap().unwrap_err();
     });
     await_event(lab, "n3", "NotReady");
     await_only_responders(lab, "pod-1", "web", &["pod-1", "pod-2"]);

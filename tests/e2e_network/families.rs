@@ -8,14 +8,14 @@ use crate::network_lab::Family::{V4, V6};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup, ask_by_udp};
 use crate::pods::serviceaccount_files_mounted;
 use crate::{
-    NODES, addresses, all_answer, all_pod_names, await_event, cluster, cluster_on,
-    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, http, ingress, ips, node_port,
-    pods_reach_each_other, records, service, traffic,
+    NODES, addresses, await_all_pods_answer, all_pod_names, await_event, cluster, cluster_on,
+    dns_pod_hostname_and_dns_pod_subdomain_and_dns_etc_hosts, with_port_80, ingress, ips, node_port,
+    pods_reach_each_other, dns_records, service, traffic,
 };
 
 #[test]
 fn a_cluster_works_with_ipv4_alone() {
-    check(Setup {
+    run_all_checks(Setup {
         docker: Some(3),
         ..Setup::IPV4
     });
@@ -23,7 +23,7 @@ fn a_cluster_works_with_ipv4_alone() {
 
 #[test]
 fn a_cluster_works_with_ipv6_alone() {
-    check(Setup {
+    run_all_checks(Setup {
         machines: &[V6],
         pods: &[V6],
         docker: Some(3),
@@ -32,7 +32,7 @@ fn a_cluster_works_with_ipv6_alone() {
 
 #[test]
 fn a_cluster_works_with_both_families() {
-    check(Setup {
+    run_all_checks(Setup {
         machines: &[V4, V6],
         pods: &[V4, V6],
         docker: Some(3),
@@ -46,7 +46,7 @@ fn nodes_and_pods_may_use_different_address_families() {
         pods: &[V6],
         ..Setup::IPV4
     });
-    let remote_pod = http(&addresses(&lab, "pod-3")[0]);
+    let remote_pod = with_port_80(&addresses(&lab, "pod-3")[0]);
     assert_eq!(
         until("pod-3 answers", STEP_TIMEOUT, || lab
             .ask_from("pod-1", &remote_pod)),
@@ -55,7 +55,8 @@ fn nodes_and_pods_may_use_different_address_families() {
     pods_reach_the_api(&lab);
 }
 
-fn check(setup: Setup) {
+/// Starts a cluster and runs all checks in it. The order matters: later checks use the objects of earlier ones.
+fn run_all_checks(setup: Setup) {
     let mut lab = Lab::new(NODES, setup);
     let pebble = ingress::start_pebble(&mut lab);
     let mut lab = cluster_on(lab);
@@ -85,6 +86,7 @@ fn pods_reach_the_api(lab: &Lab) {
     serviceaccount_files_mounted(lab);
 }
 
+/// The ClusterIPs of the Service `web`.
 fn cluster_ips(lab: &Lab) -> Vec<String> {
     let web = lab.get(1, "service web").unwrap();
     serde_json::from_value(web["spec"]["clusterIPs"].clone()).unwrap()
@@ -108,11 +110,11 @@ fn services_answer_and_resolve_in_dns(lab: &Lab) {
     assert_eq!(service_ips.len(), lab.setup.pods.len(), "{service_ips:?}");
     for (address, family) in service_ips.iter().zip(lab.setup.pods) {
         for from in ["pod-3", "host"] {
-            all_answer(lab, from, &http(address));
+            await_all_pods_answer(lab, from, &with_port_80(address));
         }
         let udp_reply = lab.run_in("pod-1", &ask_by_udp(address)).unwrap();
         assert!(all_pod_names().contains(udp_reply.trim()), "{udp_reply}");
-        let printed = records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
+        let printed = dns_records(lab, if *family == V6 { "aaaa" } else { "a" }, "web");
         assert!(printed.contains(address), "{printed}");
         let printed = lab.run_in("pod-1", &format!("nslookup {address}")).unwrap();
         assert!(
@@ -133,25 +135,26 @@ fn clients_outside_reach_services_and_ingresses(lab: &Lab) {
         "metadata": {"name": "web"}, "spec": {"defaultBackend": backend}}),
     ]);
     let families = lab.setup.pods;
-    let nodes = families
+    let node_addresses = families
         .iter()
         .flat_map(|family| (1..=NODES).map(|number| family.at(number, 0)));
-    let nodes: Vec<_> = nodes.map(|node| node.ip().to_string()).collect();
+    let node_ips: Vec<_> = node_addresses.map(|node| node.ip().to_string()).collect();
     for object in ["service balanced", "ingress web"] {
         until(
             &format!("{object} has all nodes' addresses"),
             STEP_TIMEOUT,
             || {
                 let published = ips(&lab.get(1, object)?["status"]["loadBalancer"]["ingress"]);
-                (published == nodes)
+                (published == node_ips)
                     .then_some(())
                     .ok_or_else(|| format!("{published:?}"))
             },
         );
     }
+    // The ports of the NodePort Service, the LoadBalancer Service and the Ingress.
     for port in [node_port(lab).parse().unwrap(), 8080, 80] {
         for family in families {
-            all_answer(lab, ROUTER, &family.at(2, port).to_string());
+            await_all_pods_answer(lab, ROUTER, &family.at(2, port).to_string());
         }
     }
 }
@@ -177,7 +180,7 @@ fn a_service_gets_a_taken_port_only_when_it_is_free(lab: &Lab) {
         ),
         "owner"
     );
-    all_answer(lab, ROUTER, &taken_address.to_string());
+    await_all_pods_answer(lab, ROUTER, &taken_address.to_string());
 }
 
 fn pods_reach_the_outside_and_are_reached_at_host_ports(lab: &Lab) {
@@ -202,9 +205,9 @@ fn a_policy_admits_only_the_listed_clients(lab: &Lab) {
     let spec = json!({"podSelector": selector("pod-3"), "ingress": [{"from": [{"podSelector": selector("pod-1")}]}]});
     apply_policy(lab, &spec);
     for address in addresses(lab, "pod-3") {
-        await_dropped(lab, "pod-2", &http(&address));
+        await_dropped(lab, "pod-2", &with_port_80(&address));
         let answer = until("pod-1 is let in", STEP_TIMEOUT, || {
-            lab.ask_from("pod-1", &http(&address))
+            lab.ask_from("pod-1", &with_port_80(&address))
         });
         assert_eq!(answer, "pod-3");
     }
@@ -224,13 +227,13 @@ fn a_policy_allows_egress_only_to_its_range_and_ports(lab: &Lab) {
     let spec = json!({"podSelector": {"matchLabels": {"name": "pod-1"}}, "policyTypes": ["Egress"], "ingress": [], "egress": egress});
     apply_policy(lab, &spec);
     for (allowed, denied) in allowed.iter().zip(&denied) {
-        await_dropped(lab, "pod-1", &http(denied));
+        await_dropped(lab, "pod-1", &with_port_80(denied));
         await_dropped(
             lab,
             "pod-1",
-            &format!("{}82", http(allowed).strip_suffix("80").unwrap()),
+            &format!("{}82", with_port_80(allowed).strip_suffix("80").unwrap()),
         );
-        assert_eq!(lab.ask_from("pod-1", &http(allowed)).unwrap(), "pod-2");
+        assert_eq!(lab.ask_from("pod-1", &with_port_80(allowed)).unwrap(), "pod-2");
     }
     lab.kubectl(1, "delete networkpolicy one").unwrap();
 }
@@ -248,7 +251,7 @@ fn await_dropped(lab: &Lab, pod: &str, address: &str) {
         STEP_TIMEOUT,
         || {
             match lab.run_in(pod, &format!("curl -sS -m 1 http://{address}/")) {
-                Err(error) if error.contains("(28)") => Ok(()), // curl's number for a time-out
+                Err(error) if error.contains("(28)") => Ok(()), // curl's error code for a timeout
                 other => Err(format!("{other:?}")),
             }
         },
@@ -260,7 +263,7 @@ fn a_service_without_endpoints_refuses_connections(lab: &Lab) {
     for address in cluster_ips(lab) {
         for from in ["pod-1", "host"] {
             until("the connection is refused", STEP_TIMEOUT, || {
-                match lab.ask_from(from, &http(&address)) {
+                match lab.ask_from(from, &with_port_80(&address)) {
                     Err(error) if error.contains("Couldn't connect") => Ok(()),
                     other => Err(format!("{other:?}")),
                 }

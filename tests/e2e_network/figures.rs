@@ -23,7 +23,7 @@ use serde_json::json;
 
 use crate::dev::{FORMATION_TIMEOUT, block_on, until};
 use crate::network_lab::{IMAGE, Lab, ROUTER, Setup};
-use crate::{NODES, PODS, all_answer, cluster_on, http, service};
+use crate::{NODES, PODS, await_all_pods_answer, cluster_on, with_port_80, service};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const CHANGES: u32 = 200;
@@ -36,7 +36,7 @@ fn enter_namespace(lab: &Lab, machine: &str) {
     move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
 }
 
-/// Points the Service `measured` at `pod-1` if `number` is even, otherwise at `pod-2`. Returns the selected pod.
+/// Points the Service `measured_service` at `pod-1` if `number` is even, otherwise at `pod-2`. Returns the selected pod.
 fn switch_selector(api: &Client, number: u32) -> &'static str {
     let pod = PODS[number as usize % 2];
     let patch = json!({"spec": {"selector": {"name": pod}}});
@@ -47,7 +47,7 @@ fn switch_selector(api: &Client, number: u32) -> &'static str {
 /// Sends requests from a machine to the address until this pod answers.
 fn await_answer_from(lab: &Lab, machine: usize, address: &str, pod: &str) {
     enter_namespace(lab, &format!("n{machine}"));
-    let started = Instant::now();
+    let started_at = Instant::now();
     let fetch_page = || {
         let mut server = TcpStream::connect(address)?;
         server.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
@@ -55,23 +55,24 @@ fn await_answer_from(lab: &Lab, machine: usize, address: &str, pod: &str) {
         server.read_to_string(&mut page).map(|_| page)
     };
     while !fetch_page().is_ok_and(|page| page.contains(pod)) {
-        assert!(started.elapsed() < FORMATION_TIMEOUT, "{pod} never answers");
+        assert!(started_at.elapsed() < FORMATION_TIMEOUT, "{pod} never answers");
         thread::sleep(Duration::from_millis(1));
     }
 }
 
+/// Prints how long it takes until all nodes send the Service's traffic to the newly selected pod.
 fn measure_propagation(lab: &Lab, api: &Client, address: &str) {
     let mut times: Vec<_> = (0..CHANGES)
         .map(|number| {
             thread::sleep(CHANGE_INTERVAL);
-            let started = Instant::now();
+            let started_at = Instant::now();
             let pod = switch_selector(api, number);
             thread::scope(|scope| {
                 for machine in 1..=NODES {
                     scope.spawn(move || await_answer_from(lab, machine, address, pod));
                 }
             });
-            started.elapsed()
+            started_at.elapsed()
         })
         .collect();
     times.sort();
@@ -85,25 +86,26 @@ fn measure_propagation(lab: &Lab, api: &Client, address: &str) {
 fn cpu_times(lab: &Lab) -> [Duration; NODES] {
     std::array::from_fn(|index| {
         let threads = fs::read_dir(format!("/proc/{}/task", lab.pid(index + 1))).unwrap();
-        let used = threads.filter_map(|thread| {
+        let nanoseconds = threads.filter_map(|thread| {
             let line = fs::read_to_string(thread.ok()?.path().join("schedstat")).ok()?;
             line.split(' ').next()?.parse::<u64>().ok()
         });
-        Duration::from_nanos(used.sum())
+        Duration::from_nanos(nanoseconds.sum())
     })
 }
 
 fn measure_cpu_per_change(lab: &Lab, api: &Client) {
-    let (started, before) = (Instant::now(), cpu_times(lab));
+    let (started_at, before) = (Instant::now(), cpu_times(lab));
     for number in 0..CHANGES {
         switch_selector(api, number);
         thread::sleep(CHANGE_INTERVAL);
     }
     let after_changes = cpu_times(lab);
-    thread::sleep(started.elapsed());
+    thread::sleep(started_at.elapsed());
     let after_idling = cpu_times(lab);
     let leader = &block_on(api.get("/kagero/v1/status")).unwrap()["leader"];
     for index in 0..NODES {
+        // Subtract the idle time's CPU use: (after_changes - before) - (after_idling - after_changes).
         let cpu_time = (after_changes[index] + after_changes[index])
             .saturating_sub(before[index] + after_idling[index]);
         println!(
@@ -117,7 +119,7 @@ fn measure_cpu_per_change(lab: &Lab, api: &Client) {
 
 /// Creates Services with three endpoints each, and waits until the last Service works on every node.
 fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize>) {
-    let last = format!("many-{}", numbers.end());
+    let last_service = format!("many-{}", numbers.end());
     let create = async |number| {
         let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80}]});
         api.post(SERVICES, &service(&format!("many-{number}"), spec))
@@ -127,7 +129,7 @@ fn add_services(lab: &Lab, api: &Client, numbers: std::ops::RangeInclusive<usize
     block_on(futures::stream::iter(numbers).for_each_concurrent(4, create));
     for pod in PODS {
         until("the last Service answers", FORMATION_TIMEOUT, || {
-            lab.ask_from(pod, &last)
+            lab.ask_from(pod, &last_service)
         });
     }
 }
@@ -136,12 +138,13 @@ fn measure_memory_with_pods(lab: &Lab, api: &Client) {
     let container = json!({"name": "c", "image": IMAGE, "command": ["/bin/sleep", "1000"]});
     let spec = json!({"nodeName": "n2", "enableServiceLinks": false, "containers": [container]});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"generateName": "idle-"}, "spec": spec});
+    // Together with `pod-2`, the node then has 100 pods.
     for _ in 0..99 {
         block_on(api.post("/api/v1/namespaces/default/pods", &pod)).unwrap();
     }
     lab.kubectl(1, "wait pods --all --for condition=Ready --timeout 90s")
         .unwrap();
-    // A node gives memory back some seconds after it was freed.
+    // A node returns freed memory to the operating system only after some seconds.
     thread::sleep(Duration::from_secs(10));
     for node in 1..=NODES {
         let status = fs::read_to_string(format!("/proc/{}/status", lab.pid(node))).unwrap();
@@ -169,9 +172,9 @@ fn figures_of_a_cluster() {
         "measured",
         json!({"selector": {"app": "web"}, "ports": [{"port": 80}]}),
     )]);
-    all_answer(&lab, "pod-1", "measured");
-    let measured = lab.get(1, "service measured").unwrap();
-    let address = http(measured["spec"]["clusterIP"].as_str().unwrap());
+    await_all_pods_answer(&lab, "pod-1", "measured");
+    let measured_service = lab.get(1, "service measured").unwrap();
+    let address = with_port_80(measured_service["spec"]["clusterIP"].as_str().unwrap());
     let measure = || {
         enter_namespace(&lab, ROUTER);
         let api = Access::of_kubeconfig(&lab.kubeconfig())

@@ -1,5 +1,5 @@
-//! Tests requests to an Ingress by its host name, with a certificate from an ACME server on the router. Each check
-//! sends requests in all address families of its cluster.
+//! Tests requests to an Ingress by its host name, with a certificate from an ACME server that runs on the lab's router.
+//! Each check sends requests in all address families of its cluster.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::dev::{FORMATION_TIMEOUT, STEP_TIMEOUT, until};
 use crate::network_lab::{Lab, ROUTER};
 use crate::pebble::Pebble;
-use crate::{NODES, all_answer};
+use crate::{NODES, await_all_pods_answer};
 
 const HOST: &str = "shop.example.com";
 /// A script that opens a WebSocket, sends a word and prints the reply. Its argument is the address.
@@ -39,9 +39,10 @@ pub fn start_pebble(lab: &mut Lab) -> Pebble {
     pebble
 }
 
-/// Needs the Services `web` and `by-hand`, and an Ingress that forwards all other hosts to `web`.
+/// Checks routing by path, HTTPS and WebSockets. Needs the Services `web` and `by-hand` from earlier checks, and an
+/// Ingress that forwards all other hosts to `web`.
 pub fn check(lab: &Lab, pebble: &Pebble) {
-    let path = |path, kind, service| json!({"path": path, "pathType": kind, "backend": {"service": {"name": service, "port": {"number": 80}}}});
+    let path = |path, path_type, service| json!({"path": path, "pathType": path_type, "backend": {"service": {"name": service, "port": {"number": 80}}}});
     let paths = [
         path("/two", "Prefix", "by-hand"),
         path("/two/client", "Exact", "missing"),
@@ -58,6 +59,7 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
             let page = until("the certificate is trusted", FORMATION_TIMEOUT, || {
                 lab.try_on(ROUTER, &format!("{curl}/two/x"))
             });
+            // curl prints the body, the HTTP version and the status code.
             assert_eq!(page, "pod-2\n2 200");
             let page = lab.on(ROUTER, &format!("{curl}/two/client"));
             assert!(page.contains("no Service default/missing"), "{page}");
@@ -72,6 +74,6 @@ pub fn check(lab: &Lab, pebble: &Pebble) {
             "hello\n"
         );
     }
-    // A name outside of the cluster.
-    all_answer(lab, "pod-3", "www.example.org");
+    // Pebble resolves this external name to the second node, whose Ingress forwards the request to `web`.
+    await_all_pods_answer(lab, "pod-3", "www.example.org");
 }

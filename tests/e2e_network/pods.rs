@@ -34,6 +34,7 @@ fn write_subresource(lab: &Lab, verb: &str, path: &str, body: &Value) -> Value {
     answer
 }
 
+/// A pod has its namespace, the CA certificate and a token in the standard directory. The API accepts the token.
 pub fn serviceaccount_files_mounted(lab: &Lab) {
     let script = format!(
         r#"cat {ACCOUNT_DIR}/namespace; echo
@@ -47,7 +48,8 @@ get -X POST -H 'Content-Type: application/json' -d '{{"apiVersion": "authenticat
     assert!(review.contains(user), "{review}");
 }
 
-/// The pod checks the signature of its token with openssl, which needs the key and the signature in DER.
+/// A pod verifies its own token with the key that OIDC discovery publishes. The script converts the key and the
+/// signature to DER, which openssl needs.
 fn serviceaccount_oidc(lab: &Lab) {
     let script = format!(
         r#"cd /dev/shm
@@ -75,6 +77,7 @@ printf %s "${{token%.*}}" | openssl dgst -sha256 -verify key -keyform DER -signa
     assert_eq!(printed, "Verified OK\n");
 }
 
+/// A projected volume can contain a token for another audience.
 fn serviceaccount_projected_token(lab: &Lab) {
     let source = json!({"serviceAccountToken": {"path": "own", "audience": "vault", "expirationSeconds": 7_200}});
     let mounts = json!([{"name": "token", "mountPath": "/token"}]);
@@ -88,6 +91,7 @@ fn serviceaccount_projected_token(lab: &Lab) {
     assert_eq!(token.split('.').count(), 3, "{token}");
 }
 
+/// Two ephemeral containers can be added to a running pod, one after the other.
 fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
     for name in ["first", "second"] {
         let command = ["/bin/sh", "-c", "echo hello from $0; exec sleep 1000", name];
@@ -113,21 +117,21 @@ fn ephemeral_container_start_and_ephemeral_container_second(lab: &Lab) {
 const PRINT_LIMITS: &str = "cd /sys/fs/cgroup; cat memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null || \
     { cat memory.max; cut -d ' ' -f 1 cpu.max; }";
 
-/// Waits until a container's status and cgroup have these limits: millicores, and MiB.
-fn await_limits(lab: &Lab, pod: &str, container: &str, cpu: u64, memory: u64) {
-    let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
+/// Waits until a container's status and its cgroup have these limits.
+fn await_limits(lab: &Lab, pod: &str, container: &str, millicores: u64, mebibytes: u64) {
+    let expected = format!("{}\n{}\n", mebibytes << 20, millicores * 100);
     until(&format!("{container} is resized"), STEP_TIMEOUT, || {
         let containers = lab.get(1, &format!("pod {pod}"))?["status"]["containerStatuses"].clone();
         let mut containers = containers.as_array().unwrap().iter();
         let status = containers
             .find(|status| status["name"] == container)
             .unwrap();
-        let limits = json!({"cpu": format!("{cpu}m"), "memory": format!("{memory}Mi")});
+        let limits = json!({"cpu": format!("{millicores}m"), "memory": format!("{mebibytes}Mi")});
         if status["resources"]["limits"] != limits {
             return Err(status.to_string());
         }
         assert_eq!(status["restartCount"], 0);
-        let script = [
+        let arguments = [
             "exec",
             pod,
             "-c",
@@ -137,16 +141,16 @@ fn await_limits(lab: &Lab, pod: &str, container: &str, cpu: u64, memory: u64) {
             "-c",
             PRINT_LIMITS,
         ];
-        let printed = lab.kubectl_args(&script)?;
+        let printed = lab.kubectl_args(&arguments)?;
         (printed == expected).then_some(()).ok_or(printed)
     });
 }
 
-fn amounts(cpu: u64, memory: u64) -> Value {
-    json!({"cpu": format!("{cpu}m"), "memory": format!("{memory}Mi")})
+fn amounts(millicores: u64, mebibytes: u64) -> Value {
+    json!({"cpu": format!("{millicores}m"), "memory": format!("{mebibytes}Mi")})
 }
 
-/// Starts a pod with containers that have these resources.
+/// Starts a pod on the third node, with one container for each item of `resources`.
 fn start_pod(lab: &Lab, name: &str, resources: &[Value]) {
     let container = |(number, resources): (usize, &Value)| {
         json!({
@@ -158,27 +162,28 @@ fn start_pod(lab: &Lab, name: &str, resources: &[Value]) {
     lab.start_pod(name, 3, &json!({}), &json!({ "containers": containers }));
 }
 
-/// The first container has no limits before the resize.
+/// One patch changes the limits of six containers. The first container has no limits before the resize.
 fn resize_six_containers(lab: &Lab) {
-    let before = [(20, 40), (10, 50), (20, 50), (30, 60), (30, 60)];
-    let after = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
+    let old_limits = [(20, 40), (10, 50), (20, 50), (30, 60), (30, 60)];
+    let new_limits = [(20, 60), (10, 40), (20, 40), (10, 60), (30, 60), (40, 70)];
     let resources =
-        |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
-    let initial = [json!({})].into_iter().chain(before.map(resources));
+        |(millicores, mebibytes)| json!({"requests": amounts(5, 10), "limits": amounts(millicores, mebibytes)});
+    let initial = [json!({})].into_iter().chain(old_limits.map(resources));
     start_pod(lab, "six", &initial.collect::<Vec<_>>());
-    let containers = after.map(resources).into_iter().enumerate();
+    let containers = new_limits.map(resources).into_iter().enumerate();
     let containers = containers
         .map(|(number, resources)| json!({"name": format!("c{number}"), "resources": resources}));
     let patch = json!({"spec": {"containers": containers.collect::<Vec<_>>()}});
     write_subresource(lab, "PATCH", "six/resize", &patch);
-    for (number, (cpu, memory)) in after.into_iter().enumerate() {
-        await_limits(lab, "six", &format!("c{number}"), cpu, memory);
+    for (number, (millicores, mebibytes)) in new_limits.into_iter().enumerate() {
+        await_limits(lab, "six", &format!("c{number}"), millicores, mebibytes);
     }
 }
 
-/// Requests of 2m and 1m of CPU are equivalent, because 2m already gives the kernel's smallest weight.
+/// Resizes a pod with a PUT, from a CPU request of 2m to 1m. Both requests give the kernel's smallest CPU weight, but
+/// the status must still show the new request.
 fn resize_by_update_and_resize_equivalent(lab: &Lab) {
-    let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": "50m"}});
+    let resources = |millicores: &str| json!({"requests": {"cpu": millicores}, "limits": {"cpu": "50m"}});
     start_pod(lab, "one", &[resources("2m")]);
     let mut pod = lab.get(1, "pod one").unwrap();
     pod["spec"]["containers"][0]["resources"] = resources("1m");
@@ -203,9 +208,10 @@ fn resize_by_update_and_resize_equivalent(lab: &Lab) {
     assert_eq!(read(path), read(&format!("{path}/resize")));
 }
 
-/// Like [`await_limits`], for the limits of the whole pod. The nodes share this machine's cgroups.
-fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory: u64) {
-    let expected = format!("{}\n{}\n", memory << 20, cpu * 100);
+/// Like [`await_limits`], for the limits of the whole pod. All nodes share this machine's cgroup tree, so the script
+/// finds the pod's cgroup by the pod's uid.
+fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, millicores: u64, mebibytes: u64) {
+    let expected = format!("{}\n{}\n", mebibytes << 20, millicores * 100);
     until(&format!("{pod} is resized"), STEP_TIMEOUT, || {
         let object = lab.get(1, &format!("pod {pod}"))?;
         let status = &object["status"];
@@ -224,6 +230,7 @@ fn await_limits_of_pod(lab: &Lab, pod: &str, resources: &Value, cpu: u64, memory
     });
 }
 
+/// Resources can be set for a whole pod, and can be resized together with those of its containers.
 fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
     let run_pod = |name: &str, pod_level: &Value, per_container: &Value| {
         let container = |name: &str| {
@@ -244,9 +251,9 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
     await_limits_of_pod(lab, "whole", &guaranteed, 100, 100);
 
     let resources =
-        |(cpu, memory)| json!({"requests": amounts(5, 10), "limits": amounts(cpu, memory)});
+        |(millicores, mebibytes)| json!({"requests": amounts(5, 10), "limits": amounts(millicores, mebibytes)});
     let pod_level =
-        |(cpu, memory)| json!({"requests": amounts(20, 30), "limits": amounts(cpu, memory)});
+        |(millicores, mebibytes)| json!({"requests": amounts(20, 30), "limits": amounts(millicores, mebibytes)});
     run_pod("part", &pod_level((60, 80)), &resources((50, 60)));
     for (pod_limits, limits) in [((90, 100), (70, 90)), ((40, 70), (30, 50))] {
         let container = |name: &str| json!({"name": name, "resources": resources(limits)});
@@ -269,8 +276,8 @@ fn pod_level_resources_and_resize_pod_level(lab: &Lab) {
 fn cluster_with_admin_pods() -> Lab {
     let lab = crate::cluster(Setup::IPV4);
     let account = "--clusterrole=cluster-admin --serviceaccount=default:default";
-    let bound = lab.kubectl(1, &format!("create clusterrolebinding pods {account}"));
-    bound.unwrap();
+    lab.kubectl(1, &format!("create clusterrolebinding pods {account}"))
+        .unwrap();
     lab
 }
 
@@ -284,5 +291,5 @@ in_one_cluster! {
     pod_level_resources_and_resize_pod_level
     replicaset_serves
     rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale
-    kubectl_guestbook: pods_change_and_ask_the_api cluster_with_admin_pods();
+    kubectl_guestbook: pods_use_the_api_and_can_be_changed_while_running cluster_with_admin_pods();
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::dev::{STEP_TIMEOUT, until};
 use crate::network_lab::{Family, IMAGE, Lab, ROUTER};
 use crate::{
-    PODS, addresses, all_answer, await_only_responders, http, ips, responding_pods, service,
+    PODS, addresses, await_all_pods_answer, await_only_responders, with_port_80, ips, responding_pods, service,
 };
 
 pub fn check(lab: &Lab) {
@@ -21,14 +21,15 @@ pub fn check(lab: &Lab) {
     unready_and_terminating_pods_serve_only_as_a_fallback(lab);
 }
 
-/// Creates a Service in all families, with port 80 unless `overrides` has others. Returns its ClusterIPs with that port.
+/// Creates a Service in all address families, with port 80 unless `overrides` has other ports. Returns each ClusterIP
+/// as `address:80`.
 fn create_service(lab: &Lab, name: &str, overrides: &Value) -> Vec<String> {
     let mut spec = json!({"ipFamilyPolicy": "PreferDualStack", "ports": [{"port": 80}]});
     json_patch::merge(&mut spec, overrides);
     lab.apply(&[service(name, spec)]);
     let created = lab.get(1, &format!("service {name}")).unwrap();
     let ips = created["spec"]["clusterIPs"].as_array().unwrap().iter();
-    ips.map(|address| http(address.as_str().unwrap())).collect()
+    ips.map(|address| with_port_80(address.as_str().unwrap())).collect()
 }
 
 /// Large responses would hang if the pods' MTU did not allow for the overlay's headers.
@@ -36,7 +37,7 @@ fn large_responses_arrive_from_other_machines(lab: &Lab) {
     for address in addresses(lab, "pod-3") {
         let script = format!(
             "curl -sS -m 20 http://{}/large | busybox wc -c",
-            http(&address)
+            with_port_80(&address)
         );
         assert_eq!(lab.run_in("pod-1", &script).unwrap().trim(), "1000000");
     }
@@ -55,10 +56,10 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
         .collect();
     let spec = until("only the pod's node is listed", STEP_TIMEOUT, || {
         let local = lab.get(1, "service local")?;
-        let listed = ips(&local["status"]["loadBalancer"]["ingress"]);
-        (listed == node_ips)
+        let published_ips = ips(&local["status"]["loadBalancer"]["ingress"]);
+        (published_ips == node_ips)
             .then(|| local["spec"].clone())
-            .ok_or_else(|| format!("{listed:?}"))
+            .ok_or_else(|| format!("{published_ips:?}"))
     });
     let ports = [&spec["ports"][0]["nodePort"], &spec["healthCheckNodePort"]];
     let [node_port, health_port] = ports.map(|port| port.to_string().parse().unwrap());
@@ -83,13 +84,14 @@ fn local_traffic_from_outside_keeps_the_clients_address(lab: &Lab) {
         for (node, code) in [(3, "200"), (1, "503")] {
             let options = "-o /dev/null -w '%{http_code}'";
             assert_eq!(
-                until("the check answers", STEP_TIMEOUT, || curl(
+                until("the health port answers", STEP_TIMEOUT, || curl(
                     options,
                     family.at(node, health_port)
                 )),
                 code
             );
         }
+        // The first node has no pod of this Service, so the request must fail.
         curl("", family.at(1, node_port)).unwrap_err();
     }
 }
@@ -119,12 +121,12 @@ fn external_addresses_and_names_lead_to_pods(lab: &Lab) {
             ROUTER,
             &format!("ip route add {address} via {}", family.on_wire(2, 2)),
         );
-        all_answer(lab, ROUTER, &http(address));
+        await_all_pods_answer(lab, ROUTER, &with_port_80(address));
     }
     let alias =
         json!({"type": "ExternalName", "externalName": "external.default.svc.cluster.local"});
     lab.apply(&[service("alias", alias)]);
-    all_answer(lab, "pod-3", "alias");
+    await_all_pods_answer(lab, "pod-3", "alias");
 }
 
 fn a_client_sticks_to_one_pod(lab: &Lab) {
@@ -136,13 +138,13 @@ fn a_client_sticks_to_one_pod(lab: &Lab) {
 
 fn manual_endpoint_slices_are_served(lab: &Lab) {
     let slice = |(address, family): (String, &Family)| {
-        let (name, kind) = if *family == Family::V4 {
+        let (name, address_type) = if *family == Family::V4 {
             ("four", "IPv4")
         } else {
             ("six", "IPv6")
         };
         json!({
-            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": kind,
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": address_type,
             "metadata": {"name": name, "labels": {"kubernetes.io/service-name": "by-hand"}},
             "ports": [{"name": "", "port": 80}], "endpoints": [{"addresses": [address]}],
         })
@@ -183,13 +185,13 @@ fn unready_and_terminating_pods_serve_only_as_a_fallback(lab: &Lab) {
             &json!({"selector": {"app": "last"}, "publishNotReadyAddresses": publish_unready, "ports": ports}),
         )
     };
-    let (ordinary, published) = (service_for("usual", false), service_for("published", true));
-    for (ordinary, published) in ordinary.iter().zip(&published) {
-        await_only_responders(lab, "pod-3", ordinary, &["leaving"]);
-        await_only_responders(lab, "pod-3", published, &["leaving", "unready"]);
+    let (ready_only, with_unready) = (service_for("usual", false), service_for("published", true));
+    for (ready_only, with_unready) in ready_only.iter().zip(&with_unready) {
+        await_only_responders(lab, "pod-3", ready_only, &["leaving"]);
+        await_only_responders(lab, "pod-3", with_unready, &["leaving", "unready"]);
     }
     start("ready", json!({}));
-    for address in ordinary {
+    for address in ready_only {
         await_only_responders(lab, "pod-3", &address, &["ready"]);
     }
 }

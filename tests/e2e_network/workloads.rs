@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use crate::dev::{STEP_TIMEOUT, items, until};
 use crate::network_lab::{IMAGE, Lab};
 
-/// The three components of a guest book: `primary` stores entries, `replica` copies them, and `front` writes to
-/// `primary` and reads from `replica`.
+/// The program of a guest book's three components; its argument selects one. `primary` stores entries, `replica` copies
+/// them, and `front` writes to `primary` and reads from `replica`.
 const GUEST_BOOK: &str = r#"
 use IO::Socket::INET;
 my ($part, $all) = ($ARGV[0], "");
@@ -28,6 +28,7 @@ while (my $client = $server->accept) {
     close $client;
 }"#;
 
+/// A pod template with one container. `overrides` is merged into the container.
 fn template(app: &str, overrides: &Value) -> Value {
     let mut container = json!({"name": "c", "image": IMAGE, "imagePullPolicy": "Never"});
     json_patch::merge(&mut container, overrides);
@@ -37,7 +38,7 @@ fn template(app: &str, overrides: &Value) -> Value {
     })
 }
 
-/// Waits until `count` replicas run, and each answers with its own name through the API.
+/// Waits until `count` replicas run, and each answers with its own name through the API's pod proxy.
 fn await_replicas_serve(lab: &Lab, app: &str, count: usize) {
     until(&format!("{count} replicas serve"), STEP_TIMEOUT, || {
         let pods = lab.get(1, &format!("pods -l app={app}"))?;
@@ -56,6 +57,7 @@ fn await_replicas_serve(lab: &Lab, app: &str, count: usize) {
     });
 }
 
+/// Each replica of a ReplicaSet answers requests.
 pub fn replicaset_serves(lab: &Lab) {
     let spec = json!({
         "replicas": 2, "selector": {"matchLabels": {"app": "rs"}}, "template": template("rs", &json!({})),
@@ -66,6 +68,7 @@ pub fn replicaset_serves(lab: &Lab) {
     await_replicas_serve(lab, "rs", 2);
 }
 
+/// Each replica of a ReplicationController answers requests, also after `kubectl scale`.
 pub fn rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale(lab: &Lab) {
     let spec =
         json!({"replicas": 2, "selector": {"app": "rc"}, "template": template("rc", &json!({}))});
@@ -80,6 +83,7 @@ pub fn rc_serves_and_kubectl_rc_create_and_kubectl_rc_scale(lab: &Lab) {
     }
 }
 
+/// The guest book's components find each other through Services, and an entry that is written can be read back.
 pub fn kubectl_guestbook(lab: &Lab) {
     let objects_of = |(name, replicas): (&str, usize)| {
         let command = json!({"command": ["/usr/bin/perl", "-e", GUEST_BOOK, name]});
@@ -100,7 +104,7 @@ pub fn kubectl_guestbook(lab: &Lab) {
             .collect::<Vec<_>>(),
     );
     let await_entry = |text: &str| {
-        until("the entry reads back", STEP_TIMEOUT, || {
+        until("the entry can be read", STEP_TIMEOUT, || {
             let printed = lab.ask_from("pod-1", "front")?;
             printed.contains(text).then_some(()).ok_or(printed)
         });

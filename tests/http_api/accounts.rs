@@ -27,7 +27,7 @@ use crate::support::{Backend, state};
 const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
 const REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 
-/// A network with a secret and nothing else.
+/// A `Network` that only provides the cluster's secret. It cannot listen or connect.
 struct SecretNetwork(ClusterSecret);
 
 #[async_trait(?Send)]
@@ -54,7 +54,7 @@ pub fn secured_state(backend: &Addr<Backend>) -> State {
     }
 }
 
-async fn with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer {
+async fn send_with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer {
     let header = ("authorization", format!("Bearer {token}"));
     send(api, request.insert_header(header)).await
 }
@@ -62,10 +62,10 @@ async fn with_token(api: &impl Api, token: &str, request: TestRequest) -> Answer
 /// Returns the backend, an API for the administrator, an API that requires authentication, and a new token of the
 /// ServiceAccount `ci`.
 async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
-    let (backend, admin) = start().await;
+    let (backend, admin_api) = start().await;
     let account = json!({"metadata": {"name": "ci"}});
-    assert_eq!(post(&admin, ACCOUNTS, &account).await.code, 201);
-    let secured = init_service(kagero::http::app(secured_state(&backend))).await;
+    assert_eq!(post(&admin_api, ACCOUNTS, &account).await.code, 201);
+    let secured_api = init_service(kagero::http::app(secured_state(&backend))).await;
     let request = TestRequest::post()
         .uri(&format!("{ACCOUNTS}/ci/token"))
         .set_json(json!({"spec": {}}))
@@ -76,7 +76,7 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
         problem: None,
     };
     actix_web::HttpMessage::extensions_mut(&request).insert(Rc::new(admin_certificate));
-    let created = actix_web::dev::Service::call(&secured, request)
+    let created = actix_web::dev::Service::call(&secured_api, request)
         .await
         .unwrap();
     assert_eq!(created.status(), 201);
@@ -85,14 +85,14 @@ async fn apis_with_ci_token() -> (Addr<Backend>, impl Api, impl Api, String) {
         .unwrap();
     let created: Value = serde_json::from_slice(&created).unwrap();
     let token = created["status"]["token"].as_str().unwrap().to_owned();
-    (backend, admin, secured, token)
+    (backend, admin_api, secured_api, token)
 }
 
 /// An attacker who compromises a worker has its certificate and key. `actors/tests/workers.rs` tests the requests
 /// between nodes.
 #[actix_web::test]
 async fn a_workers_certificate_grants_access_to_no_resource() {
-    let (_backend, _admin, secured, _) = apis_with_ci_token().await;
+    let (_backend, _admin, secured_api, _) = apis_with_ci_token().await;
     let secret = ClusterSecret::parse(&"0123456789abcdef".repeat(2)).unwrap();
     let allowed = Allowed {
         token: "spot".to_owned(),
@@ -134,30 +134,31 @@ async fn a_workers_certificate_grants_access_to_no_resource() {
             let request = TestRequest::with_uri(&path).method(method.clone());
             let request = request.set_json(json!({})).to_request();
             actix_web::HttpMessage::extensions_mut(&request).insert(certificate.clone());
-            let answer = actix_web::dev::Service::call(&secured, request).await;
+            let answer = actix_web::dev::Service::call(&secured_api, request).await;
             assert_eq!(answer.unwrap().status(), 401, "{method} {path}");
         }
     }
 }
 
+/// A TokenReview authenticates a valid token, but not a damaged token or a token for another audience.
 #[actix_web::test]
 async fn serviceaccount_tokenreview() {
-    let (_backend, admin, secured, token) = apis_with_ci_token().await;
+    let (_backend, admin_api, secured_api, token) = apis_with_ci_token().await;
     assert!(!token.is_empty());
     // Allow the account itself to create TokenReviews, so that the test needs no other client.
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": ["create"], "apiGroups": ["authentication.k8s.io"], "resources": ["tokenreviews"]});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
-    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin_api, &format!("{rbac}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
         "subjects": [{"kind": "ServiceAccount", "name": "ci", "namespace": "default"}],
     });
-    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
-    let review = async |reviewed: &str, audiences: Value| {
-        let body = json!({"spec": {"token": reviewed, "audiences": audiences}});
+    post(&admin_api, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    let review = async |reviewed_token: &str, audiences: Value| {
+        let body = json!({"spec": {"token": reviewed_token, "audiences": audiences}});
         let request = TestRequest::post().uri(REVIEWS).set_json(&body);
-        let answer = with_token(&secured, &token, request).await;
+        let answer = send_with_token(&secured_api, &token, request).await;
         assert_eq!(answer.code, 201, "{}", answer.text());
         answer.json()["status"].clone()
     };
@@ -179,20 +180,20 @@ async fn serviceaccount_tokenreview() {
 
 #[actix_web::test]
 async fn a_token_authenticates_until_its_account_is_deleted() {
-    let (_backend, admin, secured, token) = apis_with_ci_token().await;
+    let (_backend, admin_api, secured_api, token) = apis_with_ci_token().await;
     let list = || TestRequest::get().uri(ACCOUNTS);
-    let denied = with_token(&secured, &token, list()).await;
+    let denied = send_with_token(&secured_api, &token, list()).await;
     let status = denied.fails(403, "Forbidden");
     let message_text = status["message"].as_str().unwrap();
     assert!(
         message_text.contains("User \"system:serviceaccount:default:ci\" cannot list"),
         "{message_text}"
     );
-    with_token(&secured, "a.b.c", list())
+    send_with_token(&secured_api, "a.b.c", list())
         .await
         .fails(401, "Unauthorized");
-    send(&admin, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
-    let status = with_token(&secured, &token, list())
+    send(&admin_api, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    let status = send_with_token(&secured_api, &token, list())
         .await
         .fails(401, "Unauthorized");
     let message_text = status["message"].as_str().unwrap();
@@ -200,50 +201,52 @@ async fn a_token_authenticates_until_its_account_is_deleted() {
         message_text.contains("ended with its ServiceAccount \"ci\""),
         "{message_text}"
     );
-    let request = post(&admin, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
-    request.fails(400, "BadRequest");
+    // The administrator's API has no cluster secret, so it cannot issue tokens.
+    let answer = post(&admin_api, &format!("{ACCOUNTS}/default/token"), &json!({})).await;
+    answer.fails(400, "BadRequest");
 }
 
 #[actix_web::test]
-async fn a_watch_ends_with_the_account_of_its_token() {
-    let (_backend, admin, secured, token) = apis_with_ci_token().await;
+async fn a_watch_ends_when_its_service_account_is_deleted() {
+    let (_backend, admin_api, secured_api, token) = apis_with_ci_token().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": ["watch"], "apiGroups": [""], "resources": ["secrets"]});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
-    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin_api, &format!("{rbac}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
         "subjects": [{"kind": "Group", "name": "system:serviceaccounts"}],
     });
-    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    post(&admin_api, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let request = TestRequest::get()
         .uri("/api/v1/secrets?watch=true")
         .insert_header(("authorization", format!("Bearer {token}")));
-    let answer = actix_web::dev::Service::call(&secured, request.to_request()).await;
+    let answer = actix_web::dev::Service::call(&secured_api, request.to_request()).await;
     let answer = answer.unwrap();
     assert_eq!(answer.status(), 200);
     let mut lines = Lines {
         body: answer.into_body(),
         read: Vec::new(),
     };
-    send(&admin, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
+    send(&admin_api, TestRequest::delete().uri(&format!("{ACCOUNTS}/ci"))).await;
     assert_eq!(lines.next().await, None);
 }
 
-/// Otherwise, an unauthenticated client could keep the node busy with thousands of requests on one connection.
+/// The server closes the connection after the response. Otherwise, an unauthenticated client could keep the node busy
+/// with thousands of requests on one connection.
 #[actix_web::test]
 async fn an_unauthenticated_client_gets_one_response_per_connection() {
-    let (_backend, _admin, secured, token) = apis_with_ci_token().await;
-    for (path, token, code, expected) in [
+    let (_backend, _admin, secured_api, token) = apis_with_ci_token().await;
+    for (path, token, code, connection_header) in [
         ("/version", "", 200, "close"),
         (ACCOUNTS, "", 401, "close"),
         (ACCOUNTS, "a.b.c", 401, "close"),
         (ACCOUNTS, &*token, 403, ""),
     ] {
-        let answer = with_token(&secured, token, TestRequest::get().uri(path)).await;
+        let answer = send_with_token(&secured_api, token, TestRequest::get().uri(path)).await;
         assert_eq!(
             (answer.code, answer.header("connection")),
-            (code, expected),
+            (code, connection_header),
             "{path}"
         );
     }
@@ -251,19 +254,19 @@ async fn an_unauthenticated_client_gets_one_response_per_connection() {
 
 #[actix_web::test]
 async fn tokens_can_be_verified_with_the_published_keys() {
-    let (_backend, admin, secured, token) = apis_with_ci_token().await;
+    let (_backend, admin_api, secured_api, token) = apis_with_ci_token().await;
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let paths = ["/.well-known/openid-configuration", "/openid/v1/jwks"];
     let rule = json!({"verbs": ["get"], "nonResourceURLs": paths});
     let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
-    post(&admin, &format!("{rbac}/clusterroles"), &role).await;
+    post(&admin_api, &format!("{rbac}/clusterroles"), &role).await;
     let binding = json!({
         "metadata": {"name": "r"}, "roleRef": {"kind": "ClusterRole", "name": "r"},
         "subjects": [{"kind": "Group", "name": "system:serviceaccounts"}],
     });
-    post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
+    post(&admin_api, &format!("{rbac}/clusterrolebindings"), &binding).await;
     let fetch = async |path: &str| {
-        let answer = with_token(&secured, &token, TestRequest::get().uri(path)).await;
+        let answer = send_with_token(&secured_api, &token, TestRequest::get().uri(path)).await;
         assert_eq!(answer.code, 200, "{}", answer.text());
         answer.json()
     };
@@ -274,7 +277,7 @@ async fn tokens_can_be_verified_with_the_published_keys() {
     assert_eq!(discovery["issuer"], claims["iss"]);
     assert!(discovery["jwks_uri"].as_str().unwrap().ends_with(paths[1]));
     let key = &fetch(paths[1]).await["keys"][0];
-    let mut point = vec![4];
+    let mut point = vec![4]; // the prefix of an uncompressed curve point
     for part in ["x", "y"] {
         point.extend(decode(key[part].as_str().unwrap()));
     }
@@ -282,6 +285,7 @@ async fn tokens_can_be_verified_with_the_published_keys() {
     assert!(key.verify(text.as_bytes(), &decode(signature)).is_ok());
 }
 
+/// A ServiceAccount can be updated.
 #[actix_web::test]
 async fn serviceaccount_update() {
     let (_backend, api) = start().await;
@@ -298,11 +302,12 @@ async fn serviceaccount_update() {
     );
 }
 
+/// A ServiceAccount can be created, patched, listed and deleted by label, and a watch sees each change.
 #[actix_web::test]
 async fn serviceaccount_lifecycle() {
     let (_backend, api) = start().await;
     let account = json!({"metadata": {"name": "a", "labels": {"test": "life"}}});
-    let before = get(&api, ACCOUNTS).await.json()["metadata"]["resourceVersion"].clone();
+    let start_version = get(&api, ACCOUNTS).await.json()["metadata"]["resourceVersion"].clone();
     assert_eq!(post(&api, ACCOUNTS, &account).await.code, 201);
     let uri = format!("{ACCOUNTS}/a");
     let merge = "application/merge-patch+json";
@@ -324,8 +329,8 @@ async fn serviceaccount_lifecycle() {
             .code,
         200
     );
-    let before = before.as_str().unwrap();
-    let watch = format!("{list_uri}&watch=1&timeoutSeconds=1&resourceVersion={before}");
+    let start_version = start_version.as_str().unwrap();
+    let watch = format!("{list_uri}&watch=1&timeoutSeconds=1&resourceVersion={start_version}");
     let events = get(&api, &watch).await;
     let event_types = events.text().lines().map(|line| {
         let event: Value = serde_json::from_str(line).unwrap();

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::support::client::{CONFIG_MAPS, get, post, send};
 use crate::support::{Backend, state};
 
+/// Receives the output of the audit log, and sends each line to the test as JSON.
 struct LineSender(Sender<Value>);
 
 impl Write for LineSender {
@@ -26,44 +27,44 @@ impl Write for LineSender {
     }
 }
 
-fn next_line(lines: &Receiver<Value>) -> Value {
-    lines.recv_timeout(Duration::from_secs(10)).unwrap()
+fn next_line(audit_lines: &Receiver<Value>) -> Value {
+    audit_lines.recv_timeout(Duration::from_secs(10)).unwrap()
 }
 
 #[actix_web::test]
-async fn writes_secret_reads_and_refusals_are_logged_without_secret_data() {
+async fn the_log_has_writes_refusals_and_reads_of_secrets_but_no_secret_data() {
     const SECRETS: &str = "/api/v1/namespaces/default/secrets";
     let backend = Backend::start_new();
-    let (sender, lines) = channel();
+    let (sender, audit_lines) = channel();
     let mut state = state(&backend);
     state.audit = Some(AuditLog::new(AuditLevel::Writes, LineSender(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let namespace = json!({"metadata": {"name": "default"}});
     assert_eq!(post(&api, "/api/v1/namespaces", &namespace).await.code, 201);
-    assert_eq!(next_line(&lines)["name"], "default");
+    assert_eq!(next_line(&audit_lines)["name"], "default");
     let secret = json!({"metadata": {"generateName": "db-"}, "stringData": {"password": "hidden"}});
     let created = post(&api, SECRETS, &secret).await;
     assert_eq!(created.code, 201, "{}", created.text());
-    let written = next_line(&lines);
-    assert_eq!(written["auditId"], json!(created.header("audit-id")));
+    let write_line = next_line(&audit_lines);
+    assert_eq!(write_line["auditId"], json!(created.header("audit-id")));
     assert_eq!(
-        (&written["verb"], &written["code"]),
+        (&write_line["verb"], &write_line["code"]),
         (&json!("POST"), &json!(201))
     );
     assert_eq!(
-        (&written["user"], &written["path"]),
+        (&write_line["user"], &write_line["path"]),
         (&json!("system:admin"), &json!(SECRETS))
     );
-    let name = written["name"].as_str().unwrap().to_owned();
-    assert!(name.starts_with("db-"), "{written}");
+    let name = write_line["name"].as_str().unwrap().to_owned();
+    assert!(name.starts_with("db-"), "{write_line}");
     assert_eq!(get(&api, CONFIG_MAPS).await.code, 200);
     assert_eq!(
         get(&api, &format!("{SECRETS}/{name}?x=hidden")).await.code,
         200
     );
-    let read = next_line(&lines);
+    let read_line = next_line(&audit_lines);
     assert_eq!(
-        read["path"],
+        read_line["path"],
         json!(format!("{SECRETS}/{name}")),
         "reads of other resources are not logged"
     );
@@ -71,17 +72,18 @@ async fn writes_secret_reads_and_refusals_are_logged_without_secret_data() {
         .uri(CONFIG_MAPS)
         .insert_header(("impersonate-user", "ann"));
     send(&api, impersonating).await.fails(403, "Forbidden");
-    let refused = next_line(&lines);
+    let refusal_line = next_line(&audit_lines);
     assert_eq!(
-        (&refused["user"], &refused["as"]),
+        (&refusal_line["user"], &refusal_line["as"]),
         (&json!("system:admin"), &json!("ann"))
     );
-    for line in [written, read, refused] {
+    for line in [write_line, read_line, refusal_line] {
         assert!(!line.to_string().contains("hidden"), "{line}");
     }
 }
 
-/// A namespace, and the RBAC objects that allow the user `ann` only to create ConfigMaps in it.
+/// A namespace, and the RBAC objects that allow the user `ann` only to create ConfigMaps in it. Each object comes with
+/// the path at which it is created.
 fn rights_of_ann() -> [(&'static str, Value); 3] {
     let rule = json!({"verbs": ["create"], "apiGroups": [""], "resources": ["configmaps"]});
     let role_ref = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r"});
@@ -103,7 +105,8 @@ fn rights_of_ann() -> [(&'static str, Value); 3] {
     ]
 }
 
-/// A policy that checks the sender's permissions, and has an annotation for the audit log.
+/// A policy whose second validation fails if the user may create ConfigMaps but may not delete them. The policy also
+/// writes the object's name to the audit log, as the annotation `p/of`.
 fn policy_for_config_maps() -> Value {
     let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
     json!({"metadata": {"name": "p"}, "spec": {
@@ -121,14 +124,14 @@ fn policy_for_config_maps() -> Value {
 async fn failed_policy_validations_are_written_to_the_audit_log() {
     const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
     let backend = Backend::start_new();
-    let (sender, lines) = channel();
+    let (sender, audit_lines) = channel();
     let mut state = state(&backend);
     state.audit = Some(AuditLog::new(AuditLevel::Writes, LineSender(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let create = async |path: &str, object: Value| {
         let created = post(&api, path, &object).await;
         assert_eq!(created.code, 201, "{}", created.text());
-        assert_eq!(next_line(&lines)["annotations"], Value::Null);
+        assert_eq!(next_line(&audit_lines)["annotations"], Value::Null);
     };
     for (path, object) in rights_of_ann() {
         create(path, object).await;
@@ -138,7 +141,7 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
         policy_for_config_maps(),
     )
     .await;
-    let bind = async |name: &str, action: &str| {
+    let bind_policy = async |name: &str, action: &str| {
         let spec = json!({"policyName": "p", "validationActions": [action]});
         let binding = json!({"metadata": {"name": name}, "spec": spec});
         create(
@@ -147,28 +150,28 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
         )
         .await;
     };
-    bind("b", "Audit").await;
-    let as_ann = |name: &str| {
+    bind_policy("b", "Audit").await;
+    let creation_by_ann = |name: &str| {
         let object = json!({"metadata": {"name": name}});
         let request = TestRequest::post().uri(CONFIG_MAPS).set_json(object);
         request.insert_header(("impersonate-user", "ann"))
     };
-    let created = send(&api, as_ann("m1")).await;
+    let created = send(&api, creation_by_ann("m1")).await;
     assert_eq!(created.code, 201, "{}", created.text());
-    let failure = json!([{
+    let expected_failures = json!([{
         "message": "cannot delete it", "policy": "p", "binding": "b", "expressionIndex": 1, "validationActions": ["Audit"],
     }]);
     let assert_annotated = |name: &str| {
-        let annotations = &next_line(&lines)["annotations"];
+        let annotations = &next_line(&audit_lines)["annotations"];
         assert_eq!(annotations["p/of"], name, "{annotations}");
         let failures =
             annotations["validation.policy.admission.k8s.io/validation_failure"].as_str();
         let failures: Value = serde_json::from_str(failures.unwrap()).unwrap();
-        assert_eq!(failures, failure);
+        assert_eq!(failures, expected_failures);
     };
     assert_annotated("m1");
-    bind("c", "Deny").await;
-    let refused = send(&api, as_ann("m2")).await.fails(422, "Invalid");
+    bind_policy("c", "Deny").await;
+    let refused = send(&api, creation_by_ann("m2")).await.fails(422, "Invalid");
     assert!(
         refused.to_string().contains("cannot delete it"),
         "{refused}"
@@ -180,23 +183,25 @@ async fn failed_policy_validations_are_written_to_the_audit_log() {
             .code,
         201
     );
-    assert_eq!(next_line(&lines)["annotations"], json!({"p/of": "m3"}));
+    assert_eq!(next_line(&audit_lines)["annotations"], json!({"p/of": "m3"}));
 }
 
 #[actix_web::test]
 async fn neither_an_early_disconnect_nor_url_escapes_hide_a_request() {
     let backend = Backend::start_new();
-    let (sender, lines) = channel();
+    let (sender, audit_lines) = channel();
     let mut state = state(&backend);
     state.audit = Some(AuditLog::new(AuditLevel::Writes, LineSender(sender)));
     let api = init_service(kagero::http::app(state)).await;
     let namespace = json!({"metadata": {"name": "default"}});
+    // The request is polled once and then dropped, as if the client had disconnected. It is logged with code 499.
     let abandoned = post(&api, "/api/v1/namespaces", &namespace).now_or_never();
     assert!(abandoned.is_none());
-    let line = next_line(&lines);
+    let line = next_line(&audit_lines);
     assert_eq!(line["code"], 499);
     assert_eq!(line["user"], "system:admin");
+    // `%70` is an escaped `p`.
     get(&api, "/api/v1/namespaces/default/pods/a/%70roxy/b").await;
     let path = "/api/v1/namespaces/default/pods/a/proxy/b";
-    assert_eq!(next_line(&lines)["path"], path);
+    assert_eq!(next_line(&audit_lines)["path"], path);
 }

@@ -11,49 +11,46 @@ use crate::support::custom::{CRON_TABS, DEFINITIONS, cron_tab, definition, schem
 const MERGE: &str = "application/merge-patch+json";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
-async fn define(api: &impl Api, definition: &Value) -> Value {
+async fn create_crd(api: &impl Api, definition: &Value) -> Value {
     let created = post(api, DEFINITIONS, definition).await;
     assert_eq!(created.code, 201, "{}", created.text());
     created.json()
 }
 
-fn condition<'a>(object: &'a Value, name: &str) -> &'a Value {
+fn condition_status<'a>(object: &'a Value, name: &str) -> &'a Value {
     let conditions = object["status"]["conditions"].as_array().unwrap();
     &conditions.iter().find(|c| c["type"] == name).unwrap()["status"]
 }
 
+/// A new definition is established at once. While it is being deleted, no objects of its kind can be created.
 #[actix_web::test]
 async fn crd_create_delete() {
     let (_backend, api) = start().await;
     get(&api, CRON_TABS).await.fails(404, "NotFound");
-    let crd = define(&api, &definition(&schema())).await;
-    assert_eq!(condition(&crd, "Established"), "True");
-    assert_eq!(condition(&crd, "NamesAccepted"), "True");
+    let crd = create_crd(&api, &definition(&schema())).await;
+    assert_eq!(condition_status(&crd, "Established"), "True");
+    assert_eq!(condition_status(&crd, "NamesAccepted"), "True");
     assert_eq!(crd["status"]["storedVersions"], json!(["v1"]));
     assert_eq!(crd["status"]["acceptedNames"]["listKind"], "CronTabList");
 
-    let tab = post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
-    assert_eq!(tab.code, 201, "{}", tab.text());
+    let created = post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
+    assert_eq!(created.code, 201, "{}", created.text());
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
     let deleted = send(&api, TestRequest::delete().uri(&uri)).await.json();
-    assert_eq!(condition(&deleted, "Terminating"), "True");
+    assert_eq!(condition_status(&deleted, "Terminating"), "True");
     post(&api, CRON_TABS, &cron_tab("b", &json!({})))
         .await
         .fails(405, "MethodNotAllowed");
     // In a real cluster, a controller deletes the objects and then removes the definition's finalizer.
-    let tab = format!("{CRON_TABS}/a");
-    assert_eq!(send(&api, TestRequest::delete().uri(&tab)).await.code, 200);
-    patch(
-        &api,
-        &uri,
-        MERGE,
-        &json!({"metadata": {"finalizers": null}}),
-    )
-    .await;
+    let deletion = TestRequest::delete().uri(&format!("{CRON_TABS}/a"));
+    assert_eq!(send(&api, deletion).await.code, 200);
+    let remove_finalizers = json!({"metadata": {"finalizers": null}});
+    patch(&api, &uri, MERGE, &remove_finalizers).await;
     get(&api, &uri).await.fails(404, "NotFound");
     get(&api, CRON_TABS).await.fails(404, "NotFound");
 }
 
+/// Plain and aggregated discovery list the built-in kinds, and list a custom kind after it was defined.
 #[actix_web::test]
 async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw_crd() {
     let (_backend, api) = start().await;
@@ -63,16 +60,16 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
         } else {
             "/apis"
         };
-        let all = get_as(&api, root, AGGREGATED).await;
+        let discovery = get_as(&api, root, AGGREGATED).await;
         let resource = format!(r#""resource":{:?}"#, kind.plural);
-        assert!(all.text().contains(&resource), "{}", kind.plural);
+        assert!(discovery.text().contains(&resource), "{}", kind.plural);
     }
     let groups = get(&api, "/apis").await.json().to_string();
     assert!(groups.contains("apiextensions.k8s.io") && !groups.contains("stable.example.com"));
     let list = get(&api, "/apis/apiextensions.k8s.io/v1").await.json();
     assert_eq!(list["resources"][0]["name"], "customresourcedefinitions");
 
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     let list = get(&api, "/apis/stable.example.com/v1").await.json();
     assert_eq!(list["resources"][0]["shortNames"], json!(["ct"]));
     assert_eq!(list["resources"][0]["categories"], json!(["all"]));
@@ -82,13 +79,13 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
         get(&api, "/apis/stable.example.com").await.json()["preferredVersion"]["version"],
         "v1"
     );
-    let all = get_as(&api, "/apis", AGGREGATED).await.json();
-    let items = all["items"].as_array().unwrap();
-    let crontab_entry = items
+    let discovery = get_as(&api, "/apis", AGGREGATED).await.json();
+    let items = discovery["items"].as_array().unwrap();
+    let group_entry = items
         .iter()
         .find(|item| item["metadata"]["name"] == "stable.example.com")
         .unwrap();
-    let resource = &crontab_entry["versions"][0]["resources"][0];
+    let resource = &group_entry["versions"][0]["resources"][0];
     assert_eq!(resource["responseKind"]["kind"], "CronTab");
     assert_eq!(
         resource["subresources"][1]["responseKind"]["group"],
@@ -99,7 +96,7 @@ async fn crd_discovery_and_aggregated_discovery_raw_and_aggregated_discovery_raw
 #[actix_web::test]
 async fn objects_are_defaulted_pruned_and_validated() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     let spec = json!({"unknown": 1, "extra": {"kept": {"a": 1}}, "port": "http", "image": null});
     let created = post(&api, CRON_TABS, &cron_tab("a", &spec)).await;
     assert_eq!(
@@ -112,9 +109,9 @@ async fn objects_are_defaulted_pruned_and_validated() {
     assert_eq!(created["metadata"]["generation"], 1);
     assert_eq!(get(&api, &format!("{CRON_TABS}/a")).await.json(), created);
 
-    let wrong =
+    let invalid =
         json!({"replicas": 20, "color": "green", "cronSpec": "now", "image": 7, "port": 1.5});
-    let refused = post(&api, CRON_TABS, &cron_tab("b", &wrong))
+    let refused = post(&api, CRON_TABS, &cron_tab("b", &invalid))
         .await
         .fails(422, "Invalid");
     let causes = refused["details"]["causes"].as_array().unwrap();
@@ -144,16 +141,17 @@ async fn apply(api: &impl Api, uri: &str, manager: &str, body: &str) -> Answer {
     send(api, request.insert_header(content_type)).await
 }
 
+/// Strict field validation refuses a custom object with unknown or duplicate fields, and accepts a valid object.
 #[actix_web::test]
 async fn strict_cr_valid_and_strict_cr_unknown_field_and_strict_cr_duplicate_field_and_strict_cr_unknown_metadata()
  {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
-    let strict = format!("{CRON_TABS}/a?fieldValidation=Strict");
+    create_crd(&api, &definition(&schema())).await;
+    let strict_uri = format!("{CRON_TABS}/a?fieldValidation=Strict");
     let embedded = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "odd": 1}, "spec": {"x": 1}});
-    let mut tab = cron_tab("a", &json!({"unknown": 1, "template": embedded}));
-    tab["metadata"]["strange"] = json!(1);
-    let refused = apply(&api, &strict, "m", &tab.to_string()).await;
+    let mut object = cron_tab("a", &json!({"unknown": 1, "template": embedded}));
+    object["metadata"]["strange"] = json!(1);
+    let refused = apply(&api, &strict_uri, "m", &object.to_string()).await;
     let refused = refused.fails(400, "BadRequest");
     let message = refused["message"].as_str().unwrap();
     for field in [
@@ -167,7 +165,7 @@ async fn strict_cr_valid_and_strict_cr_unknown_field_and_strict_cr_duplicate_fie
         );
     }
     let duplicated = "apiVersion: stable.example.com/v1\nkind: CronTab\nspec: {cronSpec: '* * * * *', extra: {a: 1, a: 2}}";
-    let refused = apply(&api, &strict, "m", duplicated).await;
+    let refused = apply(&api, &strict_uri, "m", duplicated).await;
     let refused = refused.fails(400, "BadRequest");
     assert!(
         refused["message"]
@@ -175,25 +173,27 @@ async fn strict_cr_valid_and_strict_cr_unknown_field_and_strict_cr_duplicate_fie
             .unwrap()
             .contains(r#"duplicate field "spec.extra.a""#)
     );
-    let tab = cron_tab("a", &json!({}));
-    assert_eq!(apply(&api, &strict, "m", &tab.to_string()).await.code, 201);
+    let object = cron_tab("a", &json!({}));
+    let created = apply(&api, &strict_uri, "m", &object.to_string()).await;
+    assert_eq!(created.code, 201);
 }
 
+/// Strict field validation accepts any field if the schema preserves unknown fields.
 #[actix_web::test]
 async fn strict_cr_no_schema() {
     let (_backend, api) = start().await;
-    let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
-    define(&api, &definition(&any)).await;
-    let strict = format!("{CRON_TABS}/a?fieldValidation=Strict");
-    let tab = cron_tab("a", &json!({"whatever": {"b": [1]}}));
-    let answer = apply(&api, &strict, "m", &tab.to_string()).await;
-    assert_eq!((answer.code, &answer.json()["spec"]), (201, &tab["spec"]));
+    let open_schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    create_crd(&api, &definition(&open_schema)).await;
+    let strict_uri = format!("{CRON_TABS}/a?fieldValidation=Strict");
+    let object = cron_tab("a", &json!({"whatever": {"b": [1]}}));
+    let answer = apply(&api, &strict_uri, "m", &object.to_string()).await;
+    assert_eq!((answer.code, &answer.json()["spec"]), (201, &object["spec"]));
 }
 
 #[actix_web::test]
 async fn applied_fields_have_owners() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     let uri = format!("{CRON_TABS}/a");
     let first = cron_tab("a", &json!({"replicas": 2, "image": "i"})).to_string();
     let created = apply(&api, &uri, "one", &first).await;
@@ -241,7 +241,7 @@ async fn applied_fields_have_owners() {
 }
 
 #[actix_web::test]
-async fn built_in_kinds_are_applied_too() {
+async fn server_side_apply_works_for_built_in_kinds() {
     let (_backend, api) = start().await;
     let uri = "/api/v1/namespaces/default/configmaps/c";
     let config = |data: &str| {
@@ -276,7 +276,7 @@ async fn built_in_kinds_are_applied_too() {
 }
 
 #[actix_web::test]
-async fn rules_in_cel_are_checked() {
+async fn cel_validation_rules_are_enforced() {
     let (_backend, api) = start().await;
     let mut schema = schema();
     schema["properties"]["spec"]["x-kubernetes-validations"] = json!([
@@ -284,7 +284,7 @@ async fn rules_in_cel_are_checked() {
         {"rule": "self.cronSpec == oldSelf.cronSpec", "fieldPath": ".cronSpec", "reason": "FieldValueForbidden",
             "messageExpression": "'it was ' + oldSelf.cronSpec"},
     ]);
-    define(&api, &definition(&schema)).await;
+    create_crd(&api, &definition(&schema)).await;
     let refused = post(&api, CRON_TABS, &cron_tab("a", &json!({"image": "bad"})))
         .await
         .fails(422, "Invalid");
@@ -308,6 +308,7 @@ async fn rules_in_cel_are_checked() {
     assert_eq!(refused["message"], message);
 }
 
+/// The OpenAPI documents have a schema for each custom kind, in each group and version.
 #[actix_web::test]
 async fn crd_openapi_many_groups_and_crd_openapi_many_kinds_and_crd_openapi_many_versions() {
     let (_backend, api) = start().await;
@@ -323,12 +324,12 @@ async fn crd_openapi_many_groups_and_crd_openapi_many_kinds_and_crd_openapi_many
         other["spec"]["group"] = json!(group);
         other["spec"]["names"] = json!({"plural": plural, "kind": kind});
         other["spec"]["versions"][0]["name"] = json!(version);
-        define(&api, &other).await;
+        create_crd(&api, &other).await;
         let document = get(&api, &format!("/openapi/v3/apis/{group}/{version}"))
             .await
             .json();
-        let group: Vec<&str> = group.rsplit('.').collect();
-        let name = format!("{}.{version}.{kind}", group.join("."));
+        let reversed_group: Vec<&str> = group.rsplit('.').collect();
+        let name = format!("{}.{version}.{kind}", reversed_group.join("."));
         assert!(
             document["components"]["schemas"][&name]["properties"]["spec"].is_object(),
             "{name}"
@@ -340,26 +341,23 @@ async fn crd_openapi_many_groups_and_crd_openapi_many_kinds_and_crd_openapi_many
     }
 }
 
+/// The `status` subresource of a definition can be patched, and so can `status` and `scale_uri` of a custom object.
 #[actix_web::test]
 async fn crd_status() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com/status");
     let mut conditions = get(&api, &uri).await.json()["status"]["conditions"].clone();
     let added = json!({"type": "Mine", "status": "True", "reason": "r", "message": "m"});
     conditions.as_array_mut().unwrap().push(added);
-    patch(
-        &api,
-        &uri,
-        MERGE,
-        &json!({"status": {"conditions": conditions}}),
-    )
-    .await;
-    assert_eq!(condition(&get(&api, &uri).await.json(), "Mine"), "True");
+    let status_patch = json!({"status": {"conditions": conditions}});
+    patch(&api, &uri, MERGE, &status_patch).await;
+    let crd = get(&api, &uri).await.json();
+    assert_eq!(condition_status(&crd, "Mine"), "True");
 
-    let mut tab = cron_tab("a", &json!({"replicas": 2}));
-    tab["status"] = json!({"replicas": 7});
-    let created = post(&api, CRON_TABS, &tab).await.json();
+    let mut object = cron_tab("a", &json!({"replicas": 2}));
+    object["status"] = json!({"replicas": 7});
+    let created = post(&api, CRON_TABS, &object).await.json();
     assert!(
         created["status"].is_null(),
         "only the status subresource writes the status"
@@ -377,17 +375,17 @@ async fn crd_status() {
         (&json!(1), &json!(2))
     );
     assert_eq!(reported["metadata"]["generation"], 1);
-    let scale = format!("{uri}/scale");
-    let scaled = patch(&api, &scale, MERGE, &json!({"spec": {"replicas": 3}}))
+    let scale_uri = format!("{uri}/scale");
+    let scaled = patch(&api, &scale_uri, MERGE, &json!({"spec": {"replicas": 3}}))
         .await
         .json();
     assert_eq!(
         (&scaled["kind"], &scaled["spec"]["replicas"]),
         (&json!("Scale"), &json!(3))
     );
-    assert_eq!(get(&api, &scale).await.json()["status"]["replicas"], 1);
+    assert_eq!(get(&api, &scale_uri).await.json()["status"]["replicas"], 1);
     assert_eq!(get(&api, &uri).await.json()["metadata"]["generation"], 2);
-    let refused = patch(&api, &scale, MERGE, &json!({"spec": {"replicas": 30}})).await;
+    let refused = patch(&api, &scale_uri, MERGE, &json!({"spec": {"replicas": 30}})).await;
     refused.fails(422, "Invalid");
     let strategic = "application/strategic-merge-patch+json";
     patch(&api, &uri, strategic, &json!({"spec": {}}))
@@ -395,31 +393,23 @@ async fn crd_status() {
         .fails(415, "UnsupportedMediaType");
 }
 
+/// A watch for one name gets only the events of the custom object with that name.
 #[actix_web::test]
 async fn crd_instance_watch() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     let watch = |name: &str| format!("{CRON_TABS}?watch=true&fieldSelector=metadata.name={name}");
-    let mut a = Lines::open(&api, &watch("a"), "").await;
-    let mut b = Lines::open(&api, &watch("b"), "").await;
+    let mut watch_a = Lines::open(&api, &watch("a"), "").await;
+    let mut watch_b = Lines::open(&api, &watch("b"), "").await;
     for name in ["a", "b"] {
         post(&api, CRON_TABS, &cron_tab(name, &json!({}))).await;
-        patch(
-            &api,
-            &format!("{CRON_TABS}/{name}"),
-            MERGE,
-            &json!({"spec": {"replicas": 2}}),
-        )
-        .await;
-        send(
-            &api,
-            TestRequest::delete().uri(&format!("{CRON_TABS}/{name}")),
-        )
-        .await;
+        let uri = format!("{CRON_TABS}/{name}");
+        patch(&api, &uri, MERGE, &json!({"spec": {"replicas": 2}})).await;
+        send(&api, TestRequest::delete().uri(&uri)).await;
     }
-    for (lines, name) in [(&mut a, "a"), (&mut b, "b")] {
-        for what in ["ADDED", "MODIFIED", "DELETED"] {
-            assert_eq!(lines.event().await, event(what, name));
+    for (lines, name) in [(&mut watch_a, "a"), (&mut watch_b, "b")] {
+        for event_type in ["ADDED", "MODIFIED", "DELETED"] {
+            assert_eq!(lines.event().await, event(event_type, name));
         }
     }
 }
@@ -427,7 +417,7 @@ async fn crd_instance_watch() {
 #[actix_web::test]
 async fn tables_have_the_columns_of_the_definition() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({"color": "red"}))).await;
     post(&api, CRON_TABS, &cron_tab("b", &json!({"color": "blue"}))).await;
     let table = get_as(&api, CRON_TABS, TABLE).await.json();
@@ -446,20 +436,21 @@ async fn tables_have_the_columns_of_the_definition() {
     unknown.fails(400, "BadRequest");
 }
 
+/// A new default appears in old objects when they are read, but is stored only in objects that are written later.
 #[actix_web::test]
 async fn crd_defaulting() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     post(&api, CRON_TABS, &cron_tab("old", &json!({}))).await;
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
     let mut versions = get(&api, &uri).await.json()["spec"]["versions"].clone();
-    let image = "/0/schema/openAPIV3Schema/properties/spec/properties/image";
-    versions.pointer_mut(image).unwrap()["default"] = json!("busybox");
-    let change = async |versions: &Value| {
+    let image_pointer = "/0/schema/openAPIV3Schema/properties/spec/properties/image";
+    versions.pointer_mut(image_pointer).unwrap()["default"] = json!("busybox");
+    let set_versions = async |versions: &Value| {
         let changed = patch(&api, &uri, MERGE, &json!({"spec": {"versions": versions}})).await;
         assert_eq!(changed.code, 200, "{}", changed.text());
     };
-    change(&versions).await;
+    set_versions(&versions).await;
     post(&api, CRON_TABS, &cron_tab("new", &json!({}))).await;
     let image_of = async |name: &str| {
         get(&api, &format!("{CRON_TABS}/{name}")).await.json()["spec"]["image"].clone()
@@ -469,18 +460,19 @@ async fn crd_defaulting() {
         (json!("busybox"), json!("busybox"))
     );
     versions
-        .pointer_mut(image)
+        .pointer_mut(image_pointer)
         .unwrap()
         .as_object_mut()
         .unwrap()
         .remove("default");
-    change(&versions).await;
+    set_versions(&versions).await;
     assert_eq!(
         (image_of("old").await, image_of("new").await),
         (Value::Null, json!("busybox"))
     );
 }
 
+/// The OpenAPI documents are updated when a version is renamed or is no longer served.
 #[actix_web::test]
 async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     let (_backend, api) = start().await;
@@ -488,10 +480,10 @@ async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     let mut second = crd["spec"]["versions"][0].clone();
     (second["name"], second["storage"]) = (json!("v2"), json!(false));
     crd["spec"]["versions"].as_array_mut().unwrap().push(second);
-    define(&api, &crd).await;
+    create_crd(&api, &crd).await;
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
-    let newer = get(&api, &CRON_TABS.replace("v1", "v2")).await.json();
-    assert_eq!(newer["items"][0]["apiVersion"], "stable.example.com/v2");
+    let list_in_v2 = get(&api, &CRON_TABS.replace("v1", "v2")).await.json();
+    assert_eq!(list_in_v2["items"][0]["apiVersion"], "stable.example.com/v2");
     let paths = async || {
         get(&api, "/openapi/v3").await.json()["paths"]
             .as_object()
@@ -509,9 +501,9 @@ async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     let document = get(&api, "/openapi/v3/apis/stable.example.com/v2")
         .await
         .json();
-    let crontab_entry = &document["components"]["schemas"]["com.example.stable.v2.CronTab"];
+    let crontab_schema = &document["components"]["schemas"]["com.example.stable.v2.CronTab"];
     assert_eq!(
-        crontab_entry["properties"]["spec"]["properties"]["image"]["description"],
+        crontab_schema["properties"]["spec"]["properties"]["image"]["description"],
         "What runs."
     );
     let uri = format!("{DEFINITIONS}/crontabs.stable.example.com");
@@ -523,6 +515,7 @@ async fn crd_openapi_rename_version_and_crd_openapi_unserve_version() {
     assert!(is_published("v1").await && !is_published("v3").await);
 }
 
+/// Definitions can be listed and deleted with a label selector.
 #[actix_web::test]
 async fn crd_list_delete_by_label() {
     let (_backend, api) = start().await;
@@ -533,14 +526,12 @@ async fn crd_list_delete_by_label() {
             json!({"name": format!("{plural}.stable.example.com"), "labels": {"l": label}});
         other["spec"]["names"] =
             json!({"plural": plural, "singular": kind.to_lowercase() + "x", "kind": kind});
-        define(&api, &other).await;
+        create_crd(&api, &other).await;
     }
-    let selected = format!("{DEFINITIONS}?labelSelector=l%3Dx");
-    assert_eq!(names(&get(&api, &selected).await.json()).len(), 2);
-    assert_eq!(
-        send(&api, TestRequest::delete().uri(&selected)).await.code,
-        200
-    );
+    let selector_uri = format!("{DEFINITIONS}?labelSelector=l%3Dx");
+    assert_eq!(names(&get(&api, &selector_uri).await.json()).len(), 2);
+    let deletion = TestRequest::delete().uri(&selector_uri);
+    assert_eq!(send(&api, deletion).await.code, 200);
     for item in get(&api, DEFINITIONS).await.json()["items"]
         .as_array()
         .unwrap()
@@ -553,12 +544,12 @@ async fn crd_list_delete_by_label() {
 #[actix_web::test]
 async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
     let (_backend, api) = start().await;
-    let mut wrong = definition(&json!({"type": "object", "properties": {
+    let mut invalid = definition(&json!({"type": "object", "properties": {
         "a": {"type": "strin"}, "b": {}, "c": {"type": "array"}, "d": {"type": "string", "pattern": "("},
         "e": {"type": "object", "anyOf": [{"properties": {"x": {"type": "string"}}}]}, "f": {"$ref": "#/x"},
     }}));
-    wrong["metadata"]["name"] = json!("other");
-    let refused = post(&api, DEFINITIONS, &wrong).await.fails(422, "Invalid");
+    invalid["metadata"]["name"] = json!("other");
+    let refused = post(&api, DEFINITIONS, &invalid).await.fails(422, "Invalid");
     let causes = refused["details"]["causes"].as_array().unwrap();
     let fields: Vec<&str> = causes
         .iter()
@@ -582,13 +573,13 @@ async fn an_invalid_definition_is_refused_with_its_wrong_fields() {
 #[actix_web::test]
 async fn a_second_definition_of_the_same_kind_is_not_served() {
     let (_backend, api) = start().await;
-    define(&api, &definition(&schema())).await;
+    create_crd(&api, &definition(&schema())).await;
     let mut other = definition(&schema());
     other["metadata"]["name"] = json!("tabs.stable.example.com");
     other["spec"]["names"] = json!({"plural": "tabs", "singular": "tab", "kind": "CronTab"});
-    let created = define(&api, &other).await;
-    assert_eq!(condition(&created, "NamesAccepted"), "False");
-    assert_eq!(condition(&created, "Established"), "False");
+    let created = create_crd(&api, &other).await;
+    assert_eq!(condition_status(&created, "NamesAccepted"), "False");
+    assert_eq!(condition_status(&created, "Established"), "False");
     get(&api, &CRON_TABS.replace("crontabs", "tabs"))
         .await
         .fails(404, "NotFound");

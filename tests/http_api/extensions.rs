@@ -39,35 +39,37 @@ use crate::hooks::certificate;
 use crate::support::Backend;
 use crate::support::client::{Answer, Api, Lines, get, names, patch, post, send, start};
 
-const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
-const GROUP: &str = "/apis/frogs.example.com/v1";
+const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
+const FROG_API: &str = "/apis/frogs.example.com/v1";
 const FROGS: &str = "/apis/frogs.example.com/v1/namespaces/default/frogs";
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
+/// How the server answers requests.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Behaviour {
     Normal,
     Hangs,
     Redirects,
-    Endless,
+    SendsEndlessBody,
 }
 
 /// An extension API server that stores frogs. It is as strict as Kubernetes' library for such servers: it trusts only
 /// the clients that the ConfigMap `extension-apiserver-authentication` names.
 struct FrogServer {
+    /// The data of that ConfigMap.
     authentication: Value,
     behaviour: Cell<Behaviour>,
-    stored: RefCell<BTreeMap<String, Value>>,
+    frogs: RefCell<BTreeMap<String, Value>>,
     changes: broadcast::Sender<Bytes>,
     /// The requests so far, each with its user.
     requests: RefCell<Vec<String>>,
 }
 
 impl FrogServer {
-    /// Starts the server; returns its port and its CA certificate.
+    /// Starts the server. Returns the server, its port and its CA certificate.
     async fn start(authentication: Value) -> (Rc<Self>, u16, String) {
         let mut roots = RootCertStore::empty();
         let trusted = authentication["requestheader-client-ca-file"]
@@ -78,14 +80,14 @@ impl FrogServer {
         }
         let provider = Arc::new(ring::default_provider());
         let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-        let (tls, authority) = certificate(clients.build().unwrap());
+        let (tls, ca_bundle) = certificate(clients.build().unwrap());
         let acceptor = TlsAcceptor::from(Arc::new(tls));
         let mut listener = Tcp.listen("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = Rc::new(Self {
             authentication,
             behaviour: Cell::new(Behaviour::Normal),
-            stored: RefCell::default(),
+            frogs: RefCell::default(),
             changes: broadcast::channel(16).0,
             requests: RefCell::default(),
         });
@@ -103,16 +105,17 @@ impl FrogServer {
                 });
             }
         });
-        (server, port, authority)
+        (server, port, ca_bundle)
     }
 
-    fn names(&self, key: &str) -> Vec<String> {
+    /// The JSON list that is stored under this key in the authentication ConfigMap.
+    fn configured_list(&self, key: &str) -> Vec<String> {
         serde_json::from_str(self.authentication[key].as_str().unwrap()).unwrap()
     }
 
     /// Panics unless the certificate belongs to a proxy that is allowed to pass on user names.
     fn assert_trusted(&self, certificate_der: &CertificateDer<'_>) {
-        let allowed = &self.names("requestheader-allowed-names")[0];
+        let allowed = &self.configured_list("requestheader-allowed-names")[0];
         let mut windows = certificate_der.windows(allowed.len());
         assert!(windows.any(|bytes| bytes == allowed.as_bytes()));
     }
@@ -123,7 +126,7 @@ impl FrogServer {
             assert!(!headers.contains_key(stripped), "{headers:?}");
         }
         let header_values = |key: &str| {
-            let name = self.names(key).remove(0);
+            let name = self.configured_list(key).remove(0);
             let values = headers.get_all(name.as_str()).iter();
             values
                 .map(|value| value.to_str().unwrap().to_owned())
@@ -148,7 +151,7 @@ impl FrogServer {
                 *answer.status_mut() = hyper::StatusCode::FOUND;
                 return Ok(answer);
             }
-            Behaviour::Endless => {
+            Behaviour::SendsEndlessBody => {
                 let spaces = || Ok(Frame::data(Bytes::from_static(&[b' '; 8 << 10])));
                 let spaces = stream::repeat_with(spaces);
                 return Ok(Response::new(StreamBody::new(spaces).boxed_unsync()));
@@ -175,23 +178,23 @@ impl FrogServer {
             });
             return Ok(Response::new(StreamBody::new(changes).boxed_unsync()));
         }
-        Ok(json_response(self.handle_request(&method, &subpath, &body)))
+        Ok(json_response(self.read_or_change_frogs(&method, &subpath, &body)))
     }
 
-    /// Reads or changes the stored frogs.
-    fn handle_request(&self, method: &Method, subpath: &str, body: &[u8]) -> Value {
-        let mut stored = self.stored.borrow_mut();
+    /// Handles a request other than a watch, and sends each change to the watchers.
+    fn read_or_change_frogs(&self, method: &Method, subpath: &str, body: &[u8]) -> Value {
+        let mut frogs = self.frogs.borrow_mut();
         let (event, frog) = match (method, subpath.trim_matches('/')) {
             (&Method::GET, "") => {
-                let items: Vec<_> = stored.values().cloned().collect();
+                let items: Vec<_> = frogs.values().cloned().collect();
                 return json!({"kind": "FrogList", "items": items});
             }
-            (&Method::GET, name) => return stored[name].clone(),
-            (&Method::DELETE, name) => ("DELETED", stored.remove(name).unwrap()),
+            (&Method::GET, name) => return frogs[name].clone(),
+            (&Method::DELETE, name) => ("DELETED", frogs.remove(name).unwrap()),
             _ => {
                 let frog: Value = serde_json::from_slice(body).unwrap();
                 let name = frog["metadata"]["name"].as_str().unwrap();
-                stored.insert(name.to_owned(), frog.clone());
+                frogs.insert(name.to_owned(), frog.clone());
                 ("ADDED", frog)
             }
         };
@@ -202,7 +205,7 @@ impl FrogServer {
     }
 }
 
-/// Runs a controller for a key, and carries out its writes.
+/// Runs a controller once for the cluster-scoped object with this name, and carries out the controller's writes.
 async fn reconcile(backend: &Addr<Backend>, controller: &impl Controller, name: &str) {
     let read = Read(Consistency::AtLeast(0));
     let (cache, _) = Cache::fill(&backend.send(read).await.unwrap().unwrap());
@@ -220,8 +223,8 @@ async fn reconcile(backend: &Addr<Backend>, controller: &impl Controller, name: 
 }
 
 /// Sends a request as a user in a group. The request also has forged identity headers, which the API must remove.
-async fn ask(api: &impl Api, user: &str, group: &str, request: TestRequest) -> Answer {
-    let response = open(api, user, group, request).await;
+async fn send_as(api: &impl Api, user: &str, group: &str, request: TestRequest) -> Answer {
+    let response = open_as(api, user, group, request).await;
     let (code, headers) = (response.status().as_u16(), response.headers().clone());
     let body = response.into_body();
     let body = actix_web::body::to_bytes(body).await.unwrap();
@@ -232,7 +235,8 @@ async fn ask(api: &impl Api, user: &str, group: &str, request: TestRequest) -> A
     }
 }
 
-async fn open(
+/// Like `send_as`, but does not read the body of the response.
+async fn open_as(
     api: &impl Api,
     user: &str,
     group: &str,
@@ -257,8 +261,9 @@ async fn create(api: &impl Api, uri: &str, object: Value) {
     assert_eq!(created.header("warning"), "");
 }
 
-/// Returns an open API for the administrator, an API that requires authentication, and the server with its APIService.
-/// The user group `cooks` has all permissions for frogs.
+/// Starts a frog server and creates its APIService. Returns the backend, an API that treats every client as the
+/// administrator, an API that requires authentication, and the frog server. The user group `cooks` has all permissions
+/// for frogs.
 async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<FrogServer>) {
     let (backend, admin) = start().await;
     let state = secured_state(&backend);
@@ -267,15 +272,15 @@ async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<Frog
     create(&admin, "/api/v1/namespaces", namespace).await;
     let publisher = RootCa::new(move || authorities.clone());
     reconcile(&backend, &publisher, "kube-system").await;
-    let map = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
-    let authentication = get(&admin, map).await.json()["data"].clone();
-    let (frogs, port, authority) = FrogServer::start(authentication).await;
-    let default = "/api/v1/namespaces/default";
+    let config_map_uri = "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+    let authentication = get(&admin, config_map_uri).await.json()["data"].clone();
+    let (server, port, ca_bundle) = FrogServer::start(authentication).await;
+    let namespace_uri = "/api/v1/namespaces/default";
     let pod = json!({"metadata": {"name": "frogs"}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
-    create(&admin, &format!("{default}/pods"), pod).await;
+    create(&admin, &format!("{namespace_uri}/pods"), pod).await;
     let service =
         json!({"metadata": {"name": "frogs"}, "spec": {"ports": [{"port": 443, "name": "api"}]}});
-    create(&admin, &format!("{default}/services"), service).await;
+    create(&admin, &format!("{namespace_uri}/services"), service).await;
     let slice = json!({"metadata": {"name": "frogs", "labels": {"kubernetes.io/service-name": "frogs"}},
         "addressType": "IPv4", "ports": [{"port": port, "name": "api"}],
         "endpoints": [{"addresses": ["10.0.0.1"], "targetRef": {"kind": "Pod", "name": "frogs"}}]});
@@ -283,8 +288,8 @@ async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<Frog
     create(&admin, slices, slice).await;
     let service = json!({"namespace": "default", "name": "frogs"});
     let api_service = json!({"metadata": {"name": "v1.frogs.example.com"}, "spec": {"group": "frogs.example.com",
-        "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10, "caBundle": authority, "service": service}});
-    create(&admin, SERVICES, api_service).await;
+        "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 10, "caBundle": ca_bundle, "service": service}});
+    create(&admin, API_SERVICES, api_service).await;
     let rules =
         json!([{"apiGroups": ["frogs.example.com"], "resources": ["frogs"], "verbs": ["*"]}]);
     let role = json!({"metadata": {"name": "frogs"}, "rules": rules});
@@ -292,102 +297,103 @@ async fn start_with_frog_server() -> (Addr<Backend>, impl Api, impl Api, Rc<Frog
     let binding = json!({"metadata": {"name": "frogs"}, "roleRef": {"kind": "ClusterRole", "name": "frogs"},
         "subjects": [{"kind": "Group", "name": "cooks"}]});
     create(&admin, &format!("{RBAC}/clusterrolebindings"), binding).await;
-    let strict = init_service(kagero::http::app(state)).await;
-    (backend, admin, strict, frogs)
+    let secured_api = init_service(kagero::http::app(state)).await;
+    (backend, admin, secured_api, server)
 }
 
+/// The APIService becomes available, and the API forwards only authorized requests to the extension server.
 #[actix::test]
 async fn apiservice_extension_server() {
-    let (backend, admin, api, frogs) = start_with_frog_server().await;
+    let (backend, admin, api, server) = start_with_frog_server().await;
     reconcile(&backend, &Extensions, "v1.frogs.example.com").await;
-    let uri = format!("{SERVICES}/v1.frogs.example.com");
+    let uri = format!("{API_SERVICES}/v1.frogs.example.com");
     let status = get(&admin, &uri).await.json()["status"].clone();
     assert_eq!(status["conditions"][0]["status"], "True", "{status}");
 
     let frog = |name: &str| json!({"apiVersion": "frogs.example.com/v1", "kind": "Frog", "metadata": {"name": name}});
     let watch = TestRequest::get().uri(&format!("{FROGS}?watch=true"));
-    let watch = open(&api, "ann", "cooks", watch).await;
+    let watch = open_as(&api, "ann", "cooks", watch).await;
     let mut watch = Lines {
         body: watch.into_body(),
         read: Vec::new(),
     };
-    let created = TestRequest::post().uri(FROGS).set_json(frog("fred"));
-    let created = ask(&api, "ann", "cooks", created).await;
+    let creation = TestRequest::post().uri(FROGS).set_json(frog("fred"));
+    let created = send_as(&api, "ann", "cooks", creation).await;
     assert_eq!(created.json(), frog("fred"), "{}", created.text());
-    let (what, name) = ("ADDED".to_owned(), "fred".to_owned());
-    assert_eq!(watch.event().await, (what, name));
-    let list = ask(&api, "ann", "cooks", TestRequest::get().uri(FROGS)).await;
+    let (event_type, name) = ("ADDED".to_owned(), "fred".to_owned());
+    assert_eq!(watch.event().await, (event_type, name));
+    let list = send_as(&api, "ann", "cooks", TestRequest::get().uri(FROGS)).await;
     assert_eq!(names(&list.json()), ["fred"]);
     let frog_uri = format!("{FROGS}/fred");
-    let deletion = ask(&api, "ann", "cooks", TestRequest::delete().uri(&frog_uri)).await;
+    let deletion = send_as(&api, "ann", "cooks", TestRequest::delete().uri(&frog_uri)).await;
     assert_eq!(deletion.code, 200, "{}", deletion.text());
     assert_eq!(watch.event().await.0, "DELETED");
     let expected = format!("ann (cooks+system:authenticated): DELETE {frog_uri}");
-    assert_eq!(frogs.requests.borrow().last(), Some(&expected));
+    assert_eq!(server.requests.borrow().last(), Some(&expected));
 
-    let requests_before = frogs.requests.borrow().len();
-    let refused = ask(&api, "bob", "guests", TestRequest::get().uri(FROGS)).await;
+    let requests_before = server.requests.borrow().len();
+    let refused = send_as(&api, "bob", "guests", TestRequest::get().uri(FROGS)).await;
     let message = refused.fails(403, "Forbidden")["message"].to_string();
     assert!(
         message.contains("cannot list resource \\\"frogs\\\" in API group"),
         "{message}"
     );
     let traversal = format!("{FROGS}/..%2f..%2f..%2fpods");
-    ask(&api, "ann", "cooks", TestRequest::get().uri(&traversal))
+    send_as(&api, "ann", "cooks", TestRequest::get().uri(&traversal))
         .await
         .fails(400, "BadRequest");
     assert_eq!(
-        frogs.requests.borrow().len(),
+        server.requests.borrow().len(),
         requests_before,
         "refused requests must not reach the server"
     );
 }
 
-/// The version of the server's group in the aggregated discovery document.
-async fn version(api: &impl Api) -> Value {
+/// The entry for `frogs.example.com/v1` in the aggregated discovery document.
+async fn discovery_entry(api: &impl Api) -> Value {
     let request = TestRequest::get()
         .uri("/apis")
         .insert_header(("accept", AGGREGATED));
-    let list = ask(api, "ann", "system:masters", request).await.json();
+    let list = send_as(api, "ann", "system:masters", request).await.json();
     let items = list["items"].as_array().unwrap().clone();
     assert!(
         items
             .iter()
             .any(|group| group["metadata"]["name"] == "apps")
     );
-    let frog_group = |group: &Value| group["metadata"]["name"] == "frogs.example.com";
-    let frog_group = items.into_iter().find(frog_group).unwrap();
+    let is_frog_group = |group: &Value| group["metadata"]["name"] == "frogs.example.com";
+    let frog_group = items.into_iter().find(is_frog_group).unwrap();
     frog_group["versions"][0].clone()
 }
 
 #[actix::test]
 async fn discovery_lists_the_resources_of_extension_servers() {
-    let (_backend, admin, api, frogs) = start_with_frog_server().await;
-    let version = version(&api).await;
-    assert_eq!(version["freshness"], "Current");
-    assert_eq!(version["resources"][0]["shortNames"], json!(["fr"]));
-    let ask =
-        async |uri: &str| ask(&api, "ann", "system:masters", TestRequest::get().uri(uri)).await;
-    let listed = ask("/apis").await.json()["groups"].to_string();
+    let (_backend, admin, api, server) = start_with_frog_server().await;
+    let entry = discovery_entry(&api).await;
+    assert_eq!(entry["freshness"], "Current");
+    assert_eq!(entry["resources"][0]["shortNames"], json!(["fr"]));
+    let get_as_admin =
+        async |uri: &str| send_as(&api, "ann", "system:masters", TestRequest::get().uri(uri)).await;
+    let listed = get_as_admin("/apis").await.json()["groups"].to_string();
     assert!(listed.contains("frogs.example.com/v1"), "{listed}");
-    let group = ask("/apis/frogs.example.com").await.json();
+    let group = get_as_admin("/apis/frogs.example.com").await.json();
     assert_eq!(group["preferredVersion"]["version"], "v1");
     assert_eq!(
-        ask(GROUP).await.json()["resources"],
+        get_as_admin(FROG_API).await.json()["resources"],
         json!([{"name": "frogs", "singularName": "frog", "kind": "Frog", "namespaced": true,
             "verbs": ["get", "list", "watch"], "shortNames": ["fr"]}])
     );
-    let documents = ask("/openapi/v3").await.json()["paths"].clone();
+    let documents = get_as_admin("/openapi/v3").await.json()["paths"].clone();
     let url = documents["apis/frogs.example.com/v1"]["serverRelativeURL"].clone();
-    assert_eq!(ask(url.as_str().unwrap()).await.code, 200);
-    let last_request = frogs.requests.borrow().last().unwrap().clone();
+    assert_eq!(get_as_admin(url.as_str().unwrap()).await.code, 200);
+    let last_request = server.requests.borrow().last().unwrap().clone();
     assert!(
         last_request.ends_with("GET /openapi/v3/apis/frogs.example.com/v1"),
         "{last_request}"
     );
     let service = "/api/v1/namespaces/default/services/frogs";
     send(&admin, TestRequest::delete().uri(service)).await;
-    let refused = ask(FROGS).await.fails(503, "ServiceUnavailable");
+    let refused = get_as_admin(FROGS).await.fails(503, "ServiceUnavailable");
     let message = refused["message"].as_str().unwrap();
     assert!(
         message.starts_with("v1.frogs.example.com: ")
@@ -398,21 +404,21 @@ async fn discovery_lists_the_resources_of_extension_servers() {
 
 #[actix::test]
 async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
-    for behaviour in [Behaviour::Hangs, Behaviour::Redirects, Behaviour::Endless] {
-        let (_backend, admin, api, frogs) = start_with_frog_server().await;
-        assert_eq!(version(&api).await["freshness"], "Current");
+    for behaviour in [Behaviour::Hangs, Behaviour::Redirects, Behaviour::SendsEndlessBody] {
+        let (_backend, admin, api, server) = start_with_frog_server().await;
+        assert_eq!(discovery_entry(&api).await["freshness"], "Current");
         // Change the APIService, so that the server is contacted again.
-        let uri = format!("{SERVICES}/v1.frogs.example.com");
+        let uri = format!("{API_SERVICES}/v1.frogs.example.com");
         let change = json!({"spec": {"versionPriority": 11}});
         patch(&admin, &uri, "application/merge-patch+json", &change).await;
-        frogs.behaviour.set(behaviour);
+        server.behaviour.set(behaviour);
         let request = TestRequest::get().uri(FROGS);
-        let mut pending_request = Box::pin(open(&api, "ann", "cooks", request));
+        let mut pending_request = Box::pin(open_as(&api, "ann", "cooks", request));
         let other_clients = async {
-            assert_eq!(version(&api).await["freshness"], "Stale");
-            let count_before = frogs.requests.borrow().len();
-            assert_eq!(version(&api).await["freshness"], "Stale");
-            let new_requests = frogs.requests.borrow().len() - count_before;
+            assert_eq!(discovery_entry(&api).await["freshness"], "Stale");
+            let count_before = server.requests.borrow().len();
+            assert_eq!(discovery_entry(&api).await["freshness"], "Stale");
+            let new_requests = server.requests.borrow().len() - count_before;
             assert!(
                 new_requests == 0 || behaviour != Behaviour::Hangs,
                 "a hanging server must not be asked again"
@@ -442,13 +448,13 @@ async fn an_api_server_that_misbehaves_harms_only_its_own_clients() {
 }
 
 #[actix::test]
-async fn autoscalers_get_the_metrics_of_other_servers() {
-    let (backend, admin, _api, frogs) = start_with_frog_server().await;
-    let existing = get(&admin, &format!("{SERVICES}/v1.frogs.example.com")).await;
+async fn autoscalers_get_metrics_from_extension_servers() {
+    let (backend, admin, _api, server) = start_with_frog_server().await;
+    let existing = get(&admin, &format!("{API_SERVICES}/v1.frogs.example.com")).await;
     let mut spec = existing.json()["spec"].clone();
     (spec["group"], spec["version"]) = (json!("custom.metrics.k8s.io"), json!("v1beta1"));
     let api_service = json!({"metadata": {"name": "v1beta1.custom.metrics.k8s.io"}, "spec": spec});
-    create(&admin, SERVICES, api_service).await;
+    create(&admin, API_SERVICES, api_service).await;
     let labels = json!({"app": "web"});
     let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
@@ -494,7 +500,7 @@ async fn autoscalers_get_the_metrics_of_other_servers() {
     assert_eq!(find("leaps").as_ref().unwrap()[0].millis, 1_500);
     let message = "no external metrics API (external.metrics.k8s.io) registered";
     assert_eq!(find("rain"), &Err(message.to_owned()));
-    let last_request = frogs.requests.borrow().last().unwrap().clone();
+    let last_request = server.requests.borrow().last().unwrap().clone();
     assert!(
         last_request.starts_with("system:serviceaccount:kube-system:horizontal-pod-autoscaler "),
         "{last_request}"

@@ -21,9 +21,10 @@ use crate::support::{Backend, state};
 const SCHEMAS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas";
 const LEVELS: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations";
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
-/// A read of an existing revision keeps its seat while it waits. `FUTURE` names a revision that does not exist yet.
-const PAST: &str = "?resourceVersion=1";
-const FUTURE: &str = "?resourceVersion=1000000";
+/// A query for an existing revision. [`StuckBackend`] never answers such a read, so the request keeps its seat.
+const PAST_REVISION: &str = "?resourceVersion=1";
+/// A query for a revision that does not exist yet.
+const FUTURE_REVISION: &str = "?resourceVersion=1000000";
 
 /// A backend that never answers a read that names a revision.
 struct StuckBackend(Addr<Backend>);
@@ -44,31 +45,32 @@ impl Handler<Read> for StuckBackend {
     }
 }
 
-fn level(shares: u32, response: Value) -> Value {
-    json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares, "limitResponse": response}}})
+fn limited_level(shares: u32, limit_response: Value) -> Value {
+    json!({"spec": {"type": "Limited", "limited": {"nominalConcurrencyShares": shares, "limitResponse": limit_response}}})
 }
 
-/// An API whose priority level has one seat. The test's FlowSchema is named `exempt`, like the built-in FlowSchema for
-/// administrators. This imitates an attempt to lock the administrators out.
-async fn api_with_one_seat(response: Value) -> impl Api {
+/// An API whose FlowSchema sends all users to the priority level `small`. That level has one seat, because the level
+/// `large` has almost all shares. The FlowSchema is named `exempt`, like the built-in FlowSchema for administrators.
+/// This imitates an attempt to lock the administrators out.
+async fn api_with_one_seat(limit_response: Value) -> impl Api {
     let (backend, _) = start().await;
     let mut state = state(&backend);
     state.read = StuckBackend(backend).start().recipient();
     let api = init_service(kagero::http::app(state)).await;
-    let all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
+    let allow_all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": true});
     let rule =
-        json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [all]});
+        json!({"subjects": [{"kind": "User", "user": {"name": "*"}}], "resourceRules": [allow_all]});
     let schema =
         json!({"spec": {"priorityLevelConfiguration": {"name": "small"}, "rules": [rule]}});
     let binding = json!({"roleRef": {"kind": "ClusterRole", "name": "all"}, "subjects": [{"kind": "User", "name": "ann"}]});
     for (uri, name, mut object) in [
-        (LEVELS, "small", level(1, response)),
-        (LEVELS, "large", level(999, json!({"type": "Reject"}))),
+        (LEVELS, "small", limited_level(1, limit_response)),
+        (LEVELS, "large", limited_level(999, json!({"type": "Reject"}))),
         (SCHEMAS, "exempt", schema),
         (
             &format!("{RBAC}/clusterroles"),
             "all",
-            json!({"rules": [all]}),
+            json!({"rules": [allow_all]}),
         ),
         (&format!("{RBAC}/clusterrolebindings"), "all", binding),
     ] {
@@ -83,11 +85,12 @@ fn as_ann(request: TestRequest, uri: &str) -> TestRequest {
     request.uri(uri).insert_header(("impersonate-user", "ann"))
 }
 
-fn list(query: &str) -> TestRequest {
+fn list_as_ann(query: &str) -> TestRequest {
     as_ann(TestRequest::get(), &format!("{CONFIG_MAPS}{query}"))
 }
 
-/// Runs a request until it is blocked. Time must be paused, so that it advances only when no task has work.
+/// Runs a request until it is blocked, and returns the unfinished request. Tokio's clock must be paused, so that the
+/// clock advances only when no task has work.
 async fn until_blocked<F: Future>(request: F) -> impl Future<Output = F::Output> {
     let idle = pin!(tokio::time::sleep(std::time::Duration::from_millis(10)));
     match select(Box::pin(request), idle).await {
@@ -100,23 +103,23 @@ async fn until_blocked<F: Future>(request: F) -> impl Future<Output = F::Output>
 async fn a_full_level_refuses_users_but_never_administrators() {
     let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
-    let _seated = until_blocked(send(&api, list(PAST))).await;
-    let refused = send(&api, list("")).await;
+    let _seat_holder = until_blocked(send(&api, list_as_ann(PAST_REVISION))).await;
+    let refused = send(&api, list_as_ann("")).await;
     refused.fails(429, "TooManyRequests");
     assert_eq!(refused.header("retry-after"), "1");
-    let small = format!("{LEVELS}/small");
-    for (what, uri) in [
+    let small_level_uri = format!("{LEVELS}/small");
+    for (header_part, uri) in [
         ("flowschema", &format!("{SCHEMAS}/exempt")),
-        ("prioritylevel", &small),
+        ("prioritylevel", &small_level_uri),
     ] {
-        let uid = refused.header(&format!("x-kubernetes-pf-{what}-uid"));
+        let uid = refused.header(&format!("x-kubernetes-pf-{header_part}-uid"));
         assert_eq!(get(&api, uri).await.json()["metadata"]["uid"], uid);
     }
-    let sample = r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
-    assert!(get(&api, "/metrics").await.text().contains(sample));
+    let metric_line = r#"rejected_requests_total{priority_level="small",reason="concurrency-limit"} 1"#;
+    assert!(get(&api, "/metrics").await.text().contains(metric_line));
     let exempt = json!({"spec": {"type": "Exempt", "limited": null}});
-    patch(&api, &small, "application/merge-patch+json", &exempt).await;
-    assert_eq!(send(&api, list("")).await.code, 200);
+    patch(&api, &small_level_uri, "application/merge-patch+json", &exempt).await;
+    assert_eq!(send(&api, list_as_ann("")).await.code, 200);
 }
 
 #[actix::test]
@@ -124,11 +127,11 @@ async fn a_request_waits_in_its_queue_for_a_seat_but_not_for_ever() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 1});
     let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
-    let seated = until_blocked(send(&api, list(PAST))).await;
-    assert!(send(&api, list("")).await.text().contains("time-out"));
-    let queued = until_blocked(send(&api, list(""))).await;
-    assert!(send(&api, list("")).await.text().contains("queue-full"));
-    drop(seated);
+    let seat_holder = until_blocked(send(&api, list_as_ann(PAST_REVISION))).await;
+    assert!(send(&api, list_as_ann("")).await.text().contains("time-out"));
+    let queued = until_blocked(send(&api, list_as_ann(""))).await;
+    assert!(send(&api, list_as_ann("")).await.text().contains("queue-full"));
+    drop(seat_holder);
     assert_eq!(queued.await.code, 200);
 }
 
@@ -137,28 +140,29 @@ async fn queues_limit_the_total_size_of_waiting_bodies() {
     let queuing = json!({"queues": 1, "handSize": 1, "queueLengthLimit": 50});
     let api = api_with_one_seat(json!({"type": "Queue", "queuing": queuing})).await;
     tokio::time::pause();
-    let large = || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
-    let mut held = vec![until_blocked(send(&api, list(PAST))).await];
+    let large_request = || as_ann(TestRequest::post(), CONFIG_MAPS).set_payload(vec![b' '; 1 << 20]);
+    let mut blocked_requests = vec![until_blocked(send(&api, list_as_ann(PAST_REVISION))).await];
+    // The waiting bodies may have 16 MiB in total.
     for _ in 0..16 {
-        held.push(until_blocked(send(&api, large())).await);
+        blocked_requests.push(until_blocked(send(&api, large_request())).await);
     }
-    assert!(send(&api, large()).await.text().contains("queue-full"));
-    held.push(until_blocked(send(&api, list(""))).await);
+    assert!(send(&api, large_request()).await.text().contains("queue-full"));
+    blocked_requests.push(until_blocked(send(&api, list_as_ann(""))).await);
 }
 
 #[actix::test]
 async fn watches_slow_bodies_and_future_revisions_hold_no_seat() {
     let api = api_with_one_seat(json!({"type": "Reject"})).await;
     tokio::time::pause();
-    let watch = api.call(list("?watch=true").to_request()).await.unwrap();
+    let watch = api.call(list_as_ann("?watch=true").to_request()).await.unwrap();
     assert_eq!(watch.status(), 200);
-    let mut slow = as_ann(TestRequest::post(), CONFIG_MAPS).to_request();
-    *slow.payload() = Payload::Stream {
+    let mut slow_request = as_ann(TestRequest::post(), CONFIG_MAPS).to_request();
+    *slow_request.payload() = Payload::Stream {
         payload: stream::pending().boxed_local(),
     };
-    let _slow = until_blocked(api.call(slow)).await;
-    let _future = until_blocked(send(&api, list(FUTURE))).await;
-    assert_eq!(send(&api, list("")).await.code, 200);
+    let _slow_body = until_blocked(api.call(slow_request)).await;
+    let _future_read = until_blocked(send(&api, list_as_ann(FUTURE_REVISION))).await;
+    assert_eq!(send(&api, list_as_ann("")).await.code, 200);
 }
 
 #[actix::test]
@@ -174,31 +178,31 @@ async fn slow_webhooks_hold_no_seat() {
         json!([config_map_hook(hooks.at("/hang"))]),
     )
     .await;
-    let mut converted = definition(&schema());
-    let second = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
-    converted["spec"]["versions"]
+    let mut crd = definition(&schema());
+    let second_version = json!({"name": "v2", "served": true, "storage": false, "schema": {"openAPIV3Schema": schema()}});
+    crd["spec"]["versions"]
         .as_array_mut()
         .unwrap()
-        .push(second);
-    converted["spec"]["conversion"] = json!({"strategy": "Webhook",
+        .push(second_version);
+    crd["spec"]["conversion"] = json!({"strategy": "Webhook",
         "webhook": {"clientConfig": hooks.at("/hang"), "conversionReviewVersions": ["v1"]}});
-    assert_eq!(post(&api, DEFINITIONS, &converted).await.code, 201);
+    assert_eq!(post(&api, DEFINITIONS, &crd).await.code, 201);
     post(&api, CRON_TABS, &cron_tab("a", &json!({}))).await;
     for request in [
         as_ann(TestRequest::post(), CONFIG_MAPS).set_json(allowed_map("m")),
         as_ann(TestRequest::get(), &CRON_TABS.replace("v1", "v2")),
     ] {
-        let mut slow = pin!(send(&api, request));
+        let mut slow_request = pin!(send(&api, request));
         while hooks.requests.take().is_empty() {
-            assert!(poll!(&mut slow).is_pending());
+            assert!(poll!(&mut slow_request).is_pending());
             tokio::task::yield_now().await;
         }
-        assert_eq!(send(&api, list("")).await.code, 200);
+        assert_eq!(send(&api, list_as_ann("")).await.code, 200);
     }
 }
 
 #[actix::test]
-async fn wrong_schemas_and_levels_are_refused_with_their_fields() {
+async fn the_refusal_of_an_invalid_schema_or_level_names_the_wrong_fields() {
     let (_backend, api) = start().await;
     let rule = json!({"subjects": [{"kind": "User", "group": {"name": "a"}}],
         "resourceRules": [{"verbs": ["read"], "apiGroups": [""], "resources": ["pods"]}]});
@@ -211,7 +215,7 @@ async fn wrong_schemas_and_levels_are_refused_with_their_fields() {
             "matchingPrecedence group user verbs[0] namespaces",
         ),
         (LEVELS, json!({"spec": {"type": "Limited"}}), "limited"),
-        (LEVELS, level(1, few_queues), "handSize"),
+        (LEVELS, limited_level(1, few_queues), "handSize"),
     ] {
         object["metadata"]["name"] = json!("a");
         let status = post(&api, uri, &object).await.fails(422, "Invalid");

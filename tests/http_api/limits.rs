@@ -7,46 +7,48 @@ use serde_json::{Value, json};
 use crate::support::client::{Answer, Api, get, names, patch, post, send, start};
 
 const MERGE: &str = "application/merge-patch+json";
-const DEFAULT: &str = "/api/v1/namespaces/default";
+const DEFAULT_NAMESPACE: &str = "/api/v1/namespaces/default";
 
 async fn delete(api: &impl Api, uri: &str) -> Answer {
     send(api, TestRequest::delete().uri(uri)).await
 }
 
-fn labelled(name: &str, spec: Value) -> Value {
+fn labelled_object(name: &str, spec: Value) -> Value {
     json!({"metadata": {"name": name, "labels": {"app": "x"}}, "spec": spec})
 }
 
+/// LimitRanges are listed by label across namespaces. Deleting them by label affects only one namespace.
 #[actix_web::test]
 async fn limitrange_list_delete() {
     let (_backend, api) = start().await;
-    let other = json!({"metadata": {"name": "other"}});
-    assert_eq!(post(&api, "/api/v1/namespaces", &other).await.code, 201);
-    let range = labelled(
+    let other_namespace = json!({"metadata": {"name": "other"}});
+    assert_eq!(post(&api, "/api/v1/namespaces", &other_namespace).await.code, 201);
+    let limit_range = labelled_object(
         "l",
         json!({"limits": [{"type": "Container", "max": {"cpu": "1"}}]}),
     );
     for namespace in ["default", "other"] {
         let uri = format!("/api/v1/namespaces/{namespace}/limitranges");
-        assert_eq!(post(&api, &uri, &range).await.code, 201);
+        assert_eq!(post(&api, &uri, &limit_range).await.code, 201);
     }
     let list_uri = "/api/v1/limitranges?labelSelector=app%3Dx";
     assert_eq!(names(&get(&api, list_uri).await.json()), ["l", "l"]);
     let change = json!({"spec": {"limits": [{"type": "Container", "max": {"cpu": "2"}}]}});
-    let patched = patch(&api, &format!("{DEFAULT}/limitranges/l"), MERGE, &change).await;
+    let patched = patch(&api, &format!("{DEFAULT_NAMESPACE}/limitranges/l"), MERGE, &change).await;
     assert_eq!(patched.json()["spec"]["limits"][0]["default"]["cpu"], "2");
-    let delete_uri = format!("{DEFAULT}/limitranges?labelSelector=app%3Dx");
+    let delete_uri = format!("{DEFAULT_NAMESPACE}/limitranges?labelSelector=app%3Dx");
     assert_eq!(delete(&api, &delete_uri).await.code, 200);
     let remaining = get(&api, list_uri).await.json();
     assert_eq!(remaining["items"][0]["metadata"]["namespace"], "other");
     assert_eq!(names(&remaining), ["l"]);
 }
 
+/// A ResourceQuota is created, listed by label, patched, and deleted by label.
 #[actix_web::test]
 async fn quota_lifecycle_and_quota_update_delete() {
     let (_backend, api) = start().await;
-    let quotas = format!("{DEFAULT}/resourcequotas");
-    let quota = labelled("q", json!({"hard": {"cpu": "1", "memory": "500Mi"}}));
+    let quotas = format!("{DEFAULT_NAMESPACE}/resourcequotas");
+    let quota = labelled_object("q", json!({"hard": {"cpu": "1", "memory": "500Mi"}}));
     assert_eq!(post(&api, &quotas, &quota).await.code, 201);
     let list_uri = "/api/v1/resourcequotas?labelSelector=app%3Dx";
     assert_eq!(names(&get(&api, list_uri).await.json()), ["q"]);
@@ -64,13 +66,13 @@ async fn quota_lifecycle_and_quota_update_delete() {
 }
 
 #[actix_web::test]
-async fn an_autoscaler_can_be_used_in_both_versions() {
+async fn an_autoscaler_can_be_used_through_v1_and_v2() {
     let (_backend, api) = start().await;
     let v1_uri = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
     let spec =
         json!({"scaleTargetRef": target, "maxReplicas": 3, "targetCPUUtilizationPercentage": 60});
-    let created = post(&api, v1_uri, &labelled("web", spec)).await;
+    let created = post(&api, v1_uri, &labelled_object("web", spec)).await;
     assert_eq!(created.code, 201, "{}", created.text());
     let created = created.json();
     assert_eq!(created["apiVersion"], "autoscaling/v1");
@@ -103,11 +105,12 @@ async fn usage_is_reported_like_metrics_server_does() {
     assert_eq!(post(&api, "/api/v1/nodes", &node).await.code, 201);
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i:1"}]});
     assert_eq!(
-        post(&api, &format!("{DEFAULT}/pods"), &labelled("p", spec))
+        post(&api, &format!("{DEFAULT_NAMESPACE}/pods"), &labelled_object("p", spec))
             .await
             .code,
         201
     );
+    // The test backend reports this usage for the node `n1` and for each pod.
     let usage = json!({"cpu": "500m", "memory": "64Mi"});
     let node_metrics = get(&api, &format!("{group}/nodes/n1")).await.json();
     let node = get(&api, "/api/v1/nodes/n1").await.json();

@@ -1,5 +1,5 @@
-//! Tests users who log in through an OpenID Connect provider. The provider's keys are derived from the secret of
-//! another cluster.
+//! Tests users who log in through an OpenID Connect provider. The test provider signs its tokens with Kagero's own
+//! `TokenKeys`, but derives these keys from a secret that the cluster does not have.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ use crate::accounts::secured_state;
 use crate::hooks::Hooks;
 use crate::support::client::{post, send, start};
 
-/// Starts a provider on this machine; returns it with its URL and its CA certificate.
+/// Starts a provider on this machine; returns the provider, its URL and its CA certificate.
 async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
     let key = &keys.public()[0];
     let key_set = json!({"keys": [
@@ -27,7 +27,7 @@ async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
     ]});
     let url: Rc<RefCell<String>> = Rc::default();
     let shared_url = url.clone();
-    let hooks = Hooks::start(move |path, _| match path {
+    let provider = Hooks::start(move |path, _| match path {
         "/.well-known/openid-configuration" => {
             let shared_url = shared_url.borrow();
             json!({"issuer": *shared_url, "jwks_uri": format!("{shared_url}/keys")})
@@ -36,26 +36,26 @@ async fn start_provider(keys: &TokenKeys) -> (Hooks, String, Vec<u8>) {
         _ => Value::Null,
     })
     .await;
-    let config = hooks.at("");
+    let config = provider.at("");
     config["url"]
         .as_str()
         .unwrap()
         .clone_into(&mut url.borrow_mut());
-    let authority = STANDARD
+    let ca_certificate = STANDARD
         .decode(config["caBundle"].as_str().unwrap())
         .unwrap();
     let url = url.borrow().clone();
-    (hooks, url, authority)
+    (provider, url, ca_certificate)
 }
 
 #[actix_web::test]
-async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
+async fn users_log_in_through_a_provider_and_have_the_rights_of_their_groups() {
     let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
     let keys = TokenKeys::new(&secret);
-    let (hooks, url, authority) = start_provider(&keys).await;
+    let (provider, url, ca_certificate) = start_provider(&keys).await;
     let (backend, admin) = start().await;
     let state = secured_state(&backend);
-    let issuer = Issuer::new(&url, &authority, state.clock.clone()).unwrap();
+    let issuer = Issuer::new(&url, &ca_certificate, state.clock.clone()).unwrap();
     let now = state.clock.wall().as_second();
     let rules = LoginRules {
         issuer: url.clone(),
@@ -79,7 +79,7 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
     let role = json!({"metadata": {"name": "view"}, "rules": [rule]});
     post(&admin, &format!("{rbac}/clusterroles"), &role).await;
     post(&admin, &format!("{rbac}/clusterrolebindings"), &binding).await;
-    let list = async |issuer: &str, groups: &str, client: &str| {
+    let list_with_token = async |issuer: &str, groups: &str, client: &str| {
         let claims = json!({"iss": issuer, "aud": client, "exp": now + 600, "email": "alice@example.com", "groups": [groups]});
         let token = keys.sign(claims.to_string().as_bytes());
         let request = TestRequest::get().uri("/api/v1/namespaces/default/configmaps");
@@ -89,27 +89,28 @@ async fn people_log_in_by_a_provider_and_have_the_rights_of_their_groups() {
         )
         .await
     };
-    assert_eq!(list(&url, "dev", "kagero").await.code, 200);
-    let refused = list(&url, "sales", "kagero").await;
+    assert_eq!(list_with_token(&url, "dev", "kagero").await.code, 200);
+    let refused = list_with_token(&url, "sales", "kagero").await;
     let message_text = refused.fails(403, "Forbidden")["message"].to_string();
     assert!(message_text.contains("alice@example.com"), "{message_text}");
-    let refused = list(&url, "dev", "other").await;
+    let refused = list_with_token(&url, "dev", "other").await;
     refused.fails(401, "Unauthorized");
-    let refused = list("https://elsewhere.example", "dev", "kagero").await;
+    let refused = list_with_token("https://elsewhere.example", "dev", "kagero").await;
     refused.fails(401, "Unauthorized");
-    assert_eq!(hooks.paths().len(), 2, "the keys should be read once");
+    assert_eq!(provider.paths().len(), 2, "the configuration and the keys should each be fetched once");
 }
 
 #[actix_web::test]
 async fn the_keys_are_fetched_once_even_if_the_client_disconnects() {
     let secret = ClusterSecret::parse(&"fedcba9876543210".repeat(2)).unwrap();
     let keys = TokenKeys::new(&secret);
-    let (hooks, url, authority) = start_provider(&keys).await;
-    let issuer = Issuer::new(&url, &authority, Rc::new(SystemClock::new())).unwrap();
+    let (provider, url, ca_certificate) = start_provider(&keys).await;
+    let issuer = Issuer::new(&url, &ca_certificate, Rc::new(SystemClock::new())).unwrap();
     let token = keys.sign(b"{}");
+    // The future is polled once and then dropped, as if the client had disconnected.
     assert!(issuer.claims(&token).now_or_never().is_none());
     let first_request = async {
-        while hooks.paths().is_empty() {
+        while provider.paths().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -117,5 +118,6 @@ async fn the_keys_are_fetched_once_even_if_the_client_disconnects() {
         .await
         .unwrap();
     assert_eq!(issuer.claims(&token).await.unwrap(), b"{}");
-    assert_eq!(hooks.paths().len(), 2);
+    // One request fetched the provider's configuration, and one fetched its keys.
+    assert_eq!(provider.paths().len(), 2);
 }

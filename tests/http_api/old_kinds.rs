@@ -13,6 +13,7 @@ async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {
     assert_eq!(post(&api, PODS, &pod).await.code, 201);
     let uri = "/api/v1/namespaces/default/bindings";
     let mut binding = json!({"target": {"kind": "Node", "name": "n1"}});
+    // The binding has no name yet, so it names no pod.
     post(&api, uri, &binding).await.fails(400, "BadRequest");
     binding["metadata"]["name"] = json!("p");
     assert_eq!(post(&api, uri, &binding).await.code, 201);
@@ -22,7 +23,8 @@ async fn a_binding_assigns_the_pod_with_the_same_name_to_a_node() {
 
 #[actix::test]
 async fn components_are_healthy_while_the_leader_answers() {
-    let ((_backend, api), uri) = (start().await, "/api/v1/componentstatuses");
+    let (_backend, api) = start().await;
+    let uri = "/api/v1/componentstatuses";
     assert_eq!(
         names(&get(&api, uri).await.json()),
         ["controller-manager", "scheduler"]

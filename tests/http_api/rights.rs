@@ -15,7 +15,7 @@ use crate::support::{Backend, state};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
-async fn as_user(api: &impl Api, user: &str, request: TestRequest) -> Answer {
+async fn send_as(api: &impl Api, user: &str, request: TestRequest) -> Answer {
     let user = ("impersonate-user", user.to_owned());
     send(api, request.insert_header(user)).await
 }
@@ -26,8 +26,8 @@ async fn create(api: &impl Api, uri: &str, object: &Value) {
     assert_eq!(created.header("warning"), "");
 }
 
-/// Grants a subject these rules in the namespace `default`.
-async fn allow(api: &impl Api, name: &str, subject: Value, rules: Value) {
+/// Grants these rules to a subject in the namespace `default`, with a Role and a RoleBinding that are called `name`.
+async fn grant(api: &impl Api, name: &str, subject: Value, rules: Value) {
     let role = json!({"metadata": {"name": name}, "rules": rules});
     create(api, &format!("{RBAC}/namespaces/default/roles"), &role).await;
     let binding = json!({
@@ -57,16 +57,16 @@ async fn user_without_rights_is_refused_for_every_verb() {
             ""
         };
         let collection = format!("{root}{scope}/{}", kind.plural);
-        let subresources = kind.subresources.iter().flat_map(|sub| {
+        let subresource_requests = kind.subresources.iter().flat_map(|sub| {
             let path = format!("{collection}/x/{}", sub.name);
             sub.verbs.iter().map(move |verb| (*verb, path.clone()))
         });
-        let main_resource = kind.verbs.iter().map(|verb| match *verb {
+        let resource_requests = kind.verbs.iter().map(|verb| match *verb {
             "create" | "list" | "deletecollection" => (*verb, collection.clone()),
             "watch" => (*verb, format!("{collection}?watch=1")),
             _ => (*verb, format!("{collection}/x")),
         });
-        for (verb, uri) in main_resource.chain(subresources) {
+        for (verb, uri) in resource_requests.chain(subresource_requests) {
             let request = match verb {
                 "create" => TestRequest::post(),
                 "update" => TestRequest::put(),
@@ -74,7 +74,7 @@ async fn user_without_rights_is_refused_for_every_verb() {
                 "delete" | "deletecollection" => TestRequest::delete(),
                 _ => TestRequest::get(),
             };
-            let answer = as_user(&api, "nobody", request.uri(&uri)).await;
+            let answer = send_as(&api, "nobody", request.uri(&uri)).await;
             answer.fails(403, "Forbidden");
         }
     }
@@ -86,11 +86,11 @@ async fn user_without_rights_is_refused_for_every_verb() {
         "/openapi/v3",
         "/kagero/v1/status",
     ] {
-        let answer = as_user(&api, "nobody", TestRequest::get().uri(path)).await;
+        let answer = send_as(&api, "nobody", TestRequest::get().uri(path)).await;
         answer.fails(403, "Forbidden");
     }
     let recover = TestRequest::post().uri("/kagero/v1/recovery");
-    as_user(&api, "nobody", recover)
+    send_as(&api, "nobody", recover)
         .await
         .fails(403, "Forbidden");
 }
@@ -105,7 +105,7 @@ async fn a_secured_node_requires_authentication() {
     for path in ["/api", "/api/v1/pods", "/metrics", "/nowhere", "/"] {
         get(&api, path).await.fails(401, "Unauthorized");
         let request = TestRequest::get().uri(path);
-        as_user(&api, "ann", request)
+        send_as(&api, "ann", request)
             .await
             .fails(401, "Unauthorized");
     }
@@ -115,6 +115,7 @@ async fn a_secured_node_requires_authentication() {
 async fn a_certificate_identifies_the_user() {
     let backend = Backend::start_new();
     let api = init_service(kagero::http::app(secured_state(&backend))).await;
+    // `problem` is the reason why the certificate is not valid, if there is one.
     let get_nodes = async |user: &str, group: &str, problem: Option<&str>| {
         let request = TestRequest::get().uri("/api/v1/nodes").to_request();
         request.extensions_mut().insert(Rc::new(Certificate {
@@ -152,8 +153,8 @@ async fn a_certificate_identifies_the_user() {
     let admin = init_service(kagero::http::app(state(&backend))).await;
     let namespace = json!({"metadata": {"name": "kube-system"}});
     create(&admin, "/api/v1/namespaces", &namespace).await;
-    let map = json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
-    create(&admin, "/api/v1/namespaces/kube-system/configmaps", &map).await;
+    let revocations = json!({"metadata": {"name": "kagero-revoked"}, "data": {"users": "carl\nbob\n"}});
+    create(&admin, "/api/v1/namespaces/kube-system/configmaps", &revocations).await;
     let (code, response_body) = get_nodes("bob", "kagero:admins", None).await;
     assert!(
         code == 401 && response_body.contains("revoked"),
@@ -163,7 +164,7 @@ async fn a_certificate_identifies_the_user() {
 }
 
 #[actix_web::test]
-async fn rules_apply_to_real_requests() {
+async fn rbac_rules_decide_which_requests_are_allowed() {
     let (_backend, api) = start().await;
     let rules = json!([
         {"verbs": ["create", "list"], "apiGroups": [""], "resources": ["configmaps"]},
@@ -171,15 +172,15 @@ async fn rules_apply_to_real_requests() {
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods/exec", "namespaces"]},
         {"verbs": ["patch"], "apiGroups": [""], "resources": ["serviceaccounts"]},
     ]);
-    let denied = as_user(&api, "ann", TestRequest::get().uri(CONFIG_MAPS)).await;
+    let denied = send_as(&api, "ann", TestRequest::get().uri(CONFIG_MAPS)).await;
     let status = denied.fails(403, "Forbidden");
     let expected = "configmaps is forbidden: User \"ann\" cannot list resource \"configmaps\" in API group \"\" in the \
                     namespace \"default\". To allow it: kubectl create role ";
     let message = status["message"].as_str().unwrap();
     assert!(message.starts_with(expected), "{message}");
-    allow(&api, "ann", user("ann"), rules).await;
+    grant(&api, "ann", user("ann"), rules).await;
     let body = config_map("a", &json!({}));
-    let table = [
+    let cases = [
         (TestRequest::get().uri(CONFIG_MAPS), 200),
         (TestRequest::post().uri(CONFIG_MAPS).set_json(&body), 201),
         (TestRequest::delete().uri(CONFIG_MAPS), 403),
@@ -195,7 +196,7 @@ async fn rules_apply_to_real_requests() {
                 .uri("/api/v1/namespaces/default/secrets?fieldSelector=metadata.name%3Ds"),
             200,
         ),
-        // Applying would create the account, which the right to `patch` does not allow.
+        // This server-side apply would create the account. The right to `patch` is not enough for that.
         (
             TestRequest::patch()
                 .uri("/api/v1/namespaces/default/serviceaccounts/new?fieldManager=m")
@@ -209,8 +210,8 @@ async fn rules_apply_to_real_requests() {
             403,
         ),
     ];
-    for (request, expected) in table {
-        let answer = as_user(&api, "ann", request).await;
+    for (request, expected) in cases {
+        let answer = send_as(&api, "ann", request).await;
         assert_eq!(answer.code, expected, "{}", answer.text());
     }
 }
@@ -223,35 +224,35 @@ async fn users_cannot_grant_rights_that_they_lack() {
         {"verbs": verbs, "apiGroups": ["rbac.authorization.k8s.io"], "resources": ["roles", "rolebindings"]},
         {"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]},
     ]);
-    allow(&api, "ann", user("ann"), rules).await;
-    let everything = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]});
-    let role = json!({"metadata": {"name": "god"}, "rules": [everything]});
+    grant(&api, "ann", user("ann"), rules).await;
+    let allow_all = json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]});
+    let role = json!({"metadata": {"name": "god"}, "rules": [allow_all]});
     create(&api, &format!("{RBAC}/clusterroles"), &role).await;
     let (roles, bindings) = (
         format!("{RBAC}/namespaces/default/roles"),
         format!("{RBAC}/namespaces/default/rolebindings"),
     );
     let binding = |name: &str, kind: &str, role: &str| json!({"metadata": {"name": name}, "roleRef": {"kind": kind, "name": role}, "subjects": [user("ann")]});
-    let pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
-    let secrets = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]});
+    let get_pods = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]});
+    let get_secrets = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["secrets"]});
     let role = |rule: &Value| json!({"metadata": {"name": "new"}, "rules": [rule]});
-    let table = [
-        (&roles, role(&secrets), 403),
-        (&roles, role(&pods), 201),
+    let cases = [
+        (&roles, role(&get_secrets), 403),
+        (&roles, role(&get_pods), 201),
         (&bindings, binding("a", "ClusterRole", "god"), 403),
         (&bindings, binding("a", "Role", "nowhere"), 404),
         (&bindings, binding("a", "Role", "new"), 201),
     ];
-    for (uri, object, expected) in table {
+    for (uri, object, expected) in cases {
         let request = TestRequest::post().uri(uri).set_json(&object);
-        let answer = as_user(&api, "ann", request).await;
+        let answer = send_as(&api, "ann", request).await;
         assert_eq!(answer.code, expected, "{}", answer.text());
     }
     let patch = TestRequest::patch()
         .uri(&format!("{roles}/new"))
         .insert_header(("content-type", "application/merge-patch+json"))
-        .set_payload(json!({"rules": [secrets]}).to_string());
-    let status = as_user(&api, "ann", patch).await.fails(403, "Forbidden");
+        .set_payload(json!({"rules": [get_secrets]}).to_string());
+    let status = send_as(&api, "ann", patch).await.fails(403, "Forbidden");
     let message = status["message"].as_str().unwrap();
     assert!(
         message.contains("RBAC permissions not currently held"),
@@ -260,23 +261,23 @@ async fn users_cannot_grant_rights_that_they_lack() {
     assert!(message.contains("secrets"), "{message}");
 }
 
-/// Row `access-reviews` of the conformance list: the results of reviews match those of real requests.
+/// A SubjectAccessReview allows a request exactly if the real request is allowed.
 #[actix_web::test]
 async fn access_reviews() {
     let (_backend, api) = start().await;
     let account = json!({"kind": "ServiceAccount", "name": "ci", "namespace": "default"});
     let rules = json!([{"verbs": ["list"], "apiGroups": [""], "resources": ["configmaps"]}]);
-    allow(&api, "ci", account, rules).await;
-    let ci = "system:serviceaccount:default:ci";
+    grant(&api, "ci", account, rules).await;
+    let account_user = "system:serviceaccount:default:ci";
     for (verb, uri) in [
         ("list", CONFIG_MAPS.to_owned()),
         ("get", format!("{CONFIG_MAPS}/x")),
     ] {
-        let response = as_user(&api, ci, TestRequest::get().uri(&uri)).await;
+        let response = send_as(&api, account_user, TestRequest::get().uri(&uri)).await;
         let allowed = response.code != 403;
         assert_eq!(allowed, verb == "list");
         let attributes = json!({"namespace": "default", "verb": verb, "resource": "configmaps"});
-        let review = json!({"spec": {"user": ci, "resourceAttributes": attributes}});
+        let review = json!({"spec": {"user": account_user, "resourceAttributes": attributes}});
         for resource in [
             "subjectaccessreviews",
             "namespaces/default/localsubjectaccessreviews",
@@ -291,10 +292,10 @@ async fn access_reviews() {
             );
         }
     }
-    let elsewhere = "/apis/authorization.k8s.io/v1/namespaces/other/localsubjectaccessreviews";
+    let other_namespace_uri = "/apis/authorization.k8s.io/v1/namespaces/other/localsubjectaccessreviews";
     let attributes = json!({"namespace": "default", "verb": "get", "resource": "pods"});
-    let review = json!({"spec": {"user": ci, "resourceAttributes": attributes}});
-    post(&api, elsewhere, &review)
+    let review = json!({"spec": {"user": account_user, "resourceAttributes": attributes}});
+    post(&api, other_namespace_uri, &review)
         .await
         .fails(400, "BadRequest");
 }
@@ -323,20 +324,20 @@ async fn all_users_can_review_their_own_access() {
     let identity = review("authentication", "selfsubjectreviews", json!({}));
     let identity = identity.insert_header(("impersonate-group", "team"));
     let identity = identity.insert_header(("impersonate-extra-a%2Fb", "c"));
-    let identity = as_user(&api, "ann", identity).await.json();
+    let identity = send_as(&api, "ann", identity).await.json();
     let expected = json!({"username": "ann", "groups": ["team", "system:authenticated"], "extra": {"a/b": ["c"]}});
     assert_eq!(identity["status"]["userInfo"], expected);
     let attributes =
         json!({"resourceAttributes": {"verb": "get", "resource": "pods", "namespace": "default"}});
     let access = review("authorization", "selfsubjectaccessreviews", attributes);
-    let access = as_user(&api, "ann", access).await.json();
+    let access = send_as(&api, "ann", access).await.json();
     assert_eq!(access["status"], json!({"allowed": false}));
     let rules_review = review(
         "authorization",
         "selfsubjectrulesreviews",
         json!({"namespace": "default"}),
     );
-    let rules_review = as_user(&api, "ann", rules_review).await.json();
+    let rules_review = send_as(&api, "ann", rules_review).await.json();
     assert_eq!(rules_review["status"]["resourceRules"], rules);
     assert_eq!(rules_review["status"]["incomplete"], false);
 }
@@ -347,7 +348,7 @@ async fn impersonating_an_internal_user_or_a_group_without_a_user_is_refused() {
     let rules = json!([{"verbs": ["impersonate"], "apiGroups": [""], "resources": ["users"], "resourceNames": ["bob"]}]);
     let role = json!({"metadata": {"name": "be-bob"}, "rules": rules});
     create(&api, &format!("{RBAC}/clusterroles"), &role).await;
-    let as_system_user = as_user(
+    let as_system_user = send_as(
         &api,
         "system:kagero:manifests",
         TestRequest::get().uri(CONFIG_MAPS),

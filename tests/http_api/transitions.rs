@@ -1,4 +1,5 @@
-//! Tests rules of custom resources that compare with the stored object (`oldSelf`), on writes to subresources.
+//! Tests transition rules on writes to subresources. A transition rule is a validation rule of a custom resource that
+//! compares the new value with the stored value (`oldSelf`).
 
 use serde_json::json;
 
@@ -11,15 +12,15 @@ const MERGE: &str = "application/merge-patch+json";
 async fn a_transition_rule_also_applies_to_the_scale_subresource() {
     let (_backend, api) = start().await;
     let mut schema = schema();
-    let replicas = &mut schema["properties"]["spec"]["properties"]["replicas"];
-    replicas["x-kubernetes-validations"] = json!([{"rule": "self >= oldSelf"}]);
-    let defined = post(&api, DEFINITIONS, &definition(&schema)).await;
-    assert_eq!(defined.code, 201);
+    let replicas_schema = &mut schema["properties"]["spec"]["properties"]["replicas"];
+    replicas_schema["x-kubernetes-validations"] = json!([{"rule": "self >= oldSelf"}]);
+    let crd_creation = post(&api, DEFINITIONS, &definition(&schema)).await;
+    assert_eq!(crd_creation.code, 201);
     let created = post(&api, CRON_TABS, &cron_tab("a", &json!({"replicas": 3}))).await;
     assert_eq!(created.code, 201);
-    for (replicas, code) in [(2, 422), (4, 200)] {
+    for (replicas, expected_code) in [(2, 422), (4, 200)] {
         let scale = json!({"spec": {"replicas": replicas}});
         let answer = patch(&api, &format!("{CRON_TABS}/a/scale"), MERGE, &scale).await;
-        assert_eq!(answer.code, code, "{}", answer.text());
+        assert_eq!(answer.code, expected_code, "{}", answer.text());
     }
 }

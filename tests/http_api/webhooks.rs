@@ -1,4 +1,4 @@
-//! Tests that a webhook cannot harm unrelated requests, and that no write bypasses it. Kubernetes' own tests of
+//! Tests that a webhook cannot harm unrelated requests, and that no write bypasses it. The conformance tests of
 //! webhooks are in `conformance_api`.
 
 use actix_web::test::TestRequest;
@@ -9,7 +9,7 @@ use crate::hooks::{
 };
 use crate::support::client::{Answer, Api, get, patch, post, send, start};
 
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const MERGE: &str = "application/merge-patch+json";
@@ -26,12 +26,12 @@ async fn delete(api: &impl Api, uri: &str) -> Answer {
 async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
     for path in ["/hang", "/endless", "/elsewhere", "/lie"] {
-        let mut config_map_hook = config_map_hook(hooks.at(path));
-        config_map_hook["timeoutSeconds"] = json!(1);
-        configure(&api, VALIDATING, "a", json!([config_map_hook])).await;
+        let mut webhook = config_map_hook(hooks.at(path));
+        webhook["timeoutSeconds"] = json!(1);
+        configure(&api, VALIDATING, "a", json!([webhook])).await;
         let secret = json!({"metadata": {"name": "s"}});
         let object = allowed_map("m");
-        let (refused, others_duration) = futures::join!(post(&api, MAPS, &object), async {
+        let (refused, other_writes_duration) = futures::join!(post(&api, CONFIG_MAPS, &object), async {
             let started = tokio::time::Instant::now();
             for _ in 0..20 {
                 assert_created(&post(&api, SECRETS, &secret).await);
@@ -41,8 +41,8 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
         });
         refused.fails(500, "InternalError");
         assert!(
-            others_duration.as_millis() < 900,
-            "{path}: others waited {others_duration:?}"
+            other_writes_duration.as_millis() < 900,
+            "{path}: the other writes took {other_writes_duration:?}"
         );
         delete(&api, &format!("{VALIDATING}/a")).await;
     }
@@ -51,7 +51,7 @@ async fn a_webhook_that_misbehaves_harms_only_the_write_that_needs_it() {
 #[actix::test]
 async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
     let ((_backend, api), hooks) = (start().await, hooks().await);
-    assert_created(&post(&api, MAPS, &allowed_map("m")).await);
+    assert_created(&post(&api, CONFIG_MAPS, &allowed_map("m")).await);
     configure(
         &api,
         VALIDATING,
@@ -59,15 +59,16 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
         json!([config_map_hook(hooks.at("/slow"))]),
     )
     .await;
-    let uri = format!("{MAPS}/m");
+    let uri = format!("{CONFIG_MAPS}/m");
     let change = json!({"data": {"a": "1"}});
-    let first = patch(&api, &uri, MERGE, &change);
-    let (first, ()) = futures::join!(first, async {
-        // Re-create the object while the webhook is removed, so that the webhook is called for the first write only.
+    let first_write = patch(&api, &uri, MERGE, &change);
+    let (first_write, ()) = futures::join!(first_write, async {
+        // Replace the object while the first write waits for the webhook. The webhook is removed during the
+        // replacement, so that only the first write calls it.
         tokio::time::sleep(SLOW_DELAY / 2).await;
         delete(&api, &uri).await;
         delete(&api, &format!("{VALIDATING}/a")).await;
-        assert_created(&post(&api, MAPS, &map("m", json!({"b": "2"}))).await);
+        assert_created(&post(&api, CONFIG_MAPS, &map("m", json!({"b": "2"}))).await);
         configure(
             &api,
             VALIDATING,
@@ -76,9 +77,9 @@ async fn an_object_that_changes_during_a_webhook_call_is_checked_again() {
         )
         .await;
     });
-    assert_eq!(first.json()["data"], json!({"a": "1", "b": "2"}));
+    assert_eq!(first_write.json()["data"], json!({"a": "1", "b": "2"}));
     let reviewed_data =
-        |at: usize| hooks.requests.borrow()[at].1["request"]["object"]["data"].clone();
+        |index: usize| hooks.requests.borrow()[index].1["request"]["object"]["data"].clone();
     assert_eq!(reviewed_data(0), json!({"a": "1", "mutation-start": "yes"}));
     assert_eq!(reviewed_data(1), json!({"a": "1", "b": "2"}));
 }
@@ -115,7 +116,7 @@ async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
         .await,
     );
     configure(&api, MUTATING, "a", json!([config_map_hook(config)])).await;
-    let dry_run = post(&api, &format!("{MAPS}?dryRun=All"), &allowed_map("m")).await;
+    let dry_run = post(&api, &format!("{CONFIG_MAPS}?dryRun=All"), &allowed_map("m")).await;
     assert_eq!(
         dry_run.json()["data"]["mutation-stage-1"],
         "yes",
@@ -123,14 +124,14 @@ async fn a_webhook_behind_a_service_is_called_for_a_dry_run() {
         dry_run.text()
     );
     assert_eq!(hooks.requests.borrow()[0].1["request"]["dryRun"], true);
-    get(&api, &format!("{MAPS}/m")).await.fails(404, "NotFound");
+    get(&api, &format!("{CONFIG_MAPS}/m")).await.fails(404, "NotFound");
 }
 
 #[actix::test]
 async fn a_policy_warns_and_takes_parameters() {
     let (_backend, api) = start().await;
     let limits = json!({"metadata": {"name": "limits"}, "data": {"most": "3"}});
-    assert_created(&post(&api, MAPS, &limits).await);
+    assert_created(&post(&api, CONFIG_MAPS, &limits).await);
     let group = "/apis/admissionregistration.k8s.io/v1";
     let create = async |plural: &str, spec: Value| {
         let object = json!({"metadata": {"name": "p"}, "spec": spec});
@@ -142,22 +143,22 @@ async fn a_policy_warns_and_takes_parameters() {
         "validations": [{"expression": "size(object.data) <= int(params.data.most)", "message": "too many"}],
     });
     create("validatingadmissionpolicies", spec).await;
-    let reference = json!({"name": "limits", "parameterNotFoundAction": "Deny"});
-    let spec = json!({"policyName": "p", "validationActions": ["Warn"], "paramRef": reference});
+    let param_ref = json!({"name": "limits", "parameterNotFoundAction": "Deny"});
+    let spec = json!({"policyName": "p", "validationActions": ["Warn"], "paramRef": param_ref});
     create("validatingadmissionpolicybindings", spec).await;
     let secret = |name: &str| json!({"metadata": {"name": name}, "data": {"a": "", "b": "", "c": "", "d": ""}});
-    let warned = post(&api, SECRETS, &secret("a")).await;
-    assert_created(&warned);
+    let response = post(&api, SECRETS, &secret("a")).await;
+    assert_created(&response);
     let expected_warning =
         "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'p': too many";
     assert!(
-        warned.header("warning").contains(expected_warning),
+        response.header("warning").contains(expected_warning),
         "{:?}",
-        warned.headers
+        response.headers
     );
     patch(
         &api,
-        &format!("{MAPS}/limits"),
+        &format!("{CONFIG_MAPS}/limits"),
         MERGE,
         &json!({"data": {"most": "4"}}),
     )

@@ -8,8 +8,13 @@ use crate::in_memory::Server;
 use crate::support::SetLog;
 use crate::{request, send};
 
-/// Opens a WebSocket, and returns the server's messages until it closes the connection.
-async fn messages(mut stream: DuplexStream, path: &str, protocol: &str) -> Vec<(u8, Vec<u8>)> {
+/// The opcodes of WebSocket frames.
+const TEXT: u8 = 1;
+const BINARY: u8 = 2;
+const CLOSE: u8 = 8;
+
+/// Opens a WebSocket, and reads until the server closes it. Returns the opcode and the payload of each message.
+async fn read_messages(mut stream: DuplexStream, path: &str, protocol: &str) -> Vec<(u8, Vec<u8>)> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nhost: test\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\
          sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\nsec-websocket-protocol: {protocol}\r\n\r\n"
@@ -34,13 +39,14 @@ async fn messages(mut stream: DuplexStream, path: &str, protocol: &str) -> Vec<(
         let mut payload = vec![0; length.into()];
         stream.read_exact(&mut payload).await.unwrap();
         match opcode {
-            1 | 2 => messages.push((opcode, payload)),
-            8 => return messages,
+            TEXT | BINARY => messages.push((opcode, payload)),
+            CLOSE => return messages,
             _ => {}
         }
     }
 }
 
+/// A container's log arrives over a WebSocket, as binary messages or as Base64 text.
 #[actix_web::test]
 async fn pod_log_websocket() {
     let server = Server::start();
@@ -84,11 +90,12 @@ async fn pod_log_websocket() {
         .await
         .unwrap();
     let path = format!("{pods}/p/log?container=a");
-    let received = messages(server.stream().await, &path, "binary.k8s.io").await;
+    let received = read_messages(server.stream().await, &path, "binary.k8s.io").await;
     assert_eq!(
         received,
-        [(2, b"container is ".to_vec()), (2, b"alive\n".to_vec())]
+        [(BINARY, b"container is ".to_vec()), (BINARY, b"alive\n".to_vec())]
     );
-    let received = messages(server.stream().await, &path, "base64.binary.k8s.io").await;
-    assert_eq!(received[1], (1, b"YWxpdmUK".to_vec()));
+    let received = read_messages(server.stream().await, &path, "base64.binary.k8s.io").await;
+    // `YWxpdmUK` is `alive\n` in Base64.
+    assert_eq!(received[1], (TEXT, b"YWxpdmUK".to_vec()));
 }

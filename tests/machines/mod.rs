@@ -20,7 +20,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::dev::{KAGERO, NodeLine, signal};
+use crate::dev::{KAGERO, NodeProcess, signal};
 
 /// Loopback addresses that were free a moment ago.
 #[expect(
@@ -41,8 +41,8 @@ pub struct Machine {
 
 impl Machine {
     /// The node in the form that the helpers for `kagero dev` use.
-    pub fn line(&self) -> NodeLine {
-        NodeLine {
+    pub fn line(&self) -> NodeProcess {
+        NodeProcess {
             name: self.name.clone(),
             pid: self.child.id(),
             api: self.api.clone(),

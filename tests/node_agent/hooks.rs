@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::common::Home;
+use crate::common::RuntimeDir;
 use crate::servers::Server;
 use crate::{deleted, pod, start};
 
 /// Runs a pod with this hook, and then deletes the pod. The pod's container stops at once on SIGTERM.
 async fn run_and_delete(uid: &str, hook: &str, action: Value, server: &Server) {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let mut pod = pod(uid, "exec sleep 1000");
     pod["spec"]["containers"][0]["lifecycle"] = json!({hook: action});
@@ -68,7 +68,7 @@ async fn hook_prestop_http_and_prestop_reaches_server() {
 
 #[actix_web::test]
 async fn a_container_whose_poststart_hook_fails_is_restarted() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let mut pod = pod("post-fails", "exec sleep 1000");
     let hook = json!({"exec": {"command": ["sh", "-c", "echo no luck; exit 1"]}});

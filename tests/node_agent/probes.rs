@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::common::Home;
+use crate::common::RuntimeDir;
 use crate::servers::Server;
 use crate::{Node, deleted, pod, start};
 
@@ -47,7 +47,7 @@ fn is_ready(status: &Value) -> bool {
 
 /// Runs a pod until its probe has had three results, and asserts that the pod is not restarted.
 async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncFnOnce()) {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let pod = pod_with_probe(uid, "livenessProbe", probe);
     run(&node, &pod).await;
@@ -68,7 +68,7 @@ async fn assert_not_restarted(uid: &str, probe: Value, await_probes: impl AsyncF
 
 /// Runs a pod until it was restarted, and returns its Events.
 async fn await_restart(uid: &str, probe: Value, make_unhealthy: impl AsyncFnOnce()) -> Vec<String> {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let pod = pod_with_probe(uid, "livenessProbe", probe);
     run(&node, &pod).await;
@@ -166,7 +166,7 @@ async fn liveness_exec_restart() {
 
 #[actix_web::test]
 async fn readiness_initial_delay() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let server = Server::http().await;
     let probe = json!({"httpGet": {"port": server.port}, "initialDelaySeconds": 3});
@@ -191,7 +191,7 @@ async fn readiness_initial_delay() {
 
 #[actix_web::test]
 async fn readiness_fails() {
-    let dir = Home::new();
+    let dir = RuntimeDir::new();
     let mut node = start(dir.path());
     let server = Server::http().await;
     server.status.set(404);

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::node::{Kind, on_new_node};
+use crate::node::{RuntimeKind, on_new_node};
 use crate::{in_pod, start};
 
 /// A command prefix that runs the program as a non-root user. That user can still use root's files and Docker's socket.
@@ -67,7 +67,7 @@ fn assert_contains(printed: &str, parts: &[&str]) {
 
 #[actix::test]
 async fn a_node_prefers_its_own_runtime_to_docker() {
-    on_new_node(Kind::Kagero, async |_, node| {
+    on_new_node(RuntimeKind::Kagero, async |_, node| {
         let run_dir = node.path("run");
         let printed = log_of_node("", &run_dir, run_dir.parent().unwrap());
         assert_contains(&printed, &["using --runtime kagero", "runtime=\"kagero\""]);
@@ -77,7 +77,7 @@ async fn a_node_prefers_its_own_runtime_to_docker() {
 
 #[actix::test]
 async fn a_node_stays_with_docker_while_it_has_containers_there() {
-    on_new_node(Kind::DockerBridge, async |runtime, node| {
+    on_new_node(RuntimeKind::DockerBridge, async |runtime, node| {
         start(runtime, &in_pod(runtime, node, "exec sleep 1000").await).await;
         // The node recognises its Docker containers by this directory.
         let run_dir = node.path("run");

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kagero::env::exec::{EXEC_PIECES_MAX, Exec, ExecError, ExecOutput, ExecSpec, TerminalSize};
 use kagero::env::runtime::ContainerRuntime;
 
-use crate::node::{Kind, Node};
+use crate::node::{RuntimeKind, Node};
 use crate::pods::{BUSYBOX, TIMEOUT, wait_for_exit};
 use crate::{in_pod, next_attempt, start};
 
@@ -135,7 +135,7 @@ async fn a_command_blocks_while_its_output_is_unread(runtime: &dyn ContainerRunt
     };
     tokio::time::timeout(TIMEOUT, filled).await.unwrap();
     drop(exec);
-    if node.kind == Kind::Kagero {
+    if node.kind == RuntimeKind::Kagero {
         let await_exit = "while pidof yes; do sleep 0.05; done >/dev/null; echo gone";
         assert_eq!(run(runtime, &id, await_exit).await.0, "gone\n");
     }

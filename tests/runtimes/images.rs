@@ -6,7 +6,7 @@ use kagero::agent::MountSource;
 use kagero::env::runtime::{ContainerRuntime, PullError, StartError};
 use serde_json::json;
 
-use crate::node::{Kind, Node};
+use crate::node::{RuntimeKind, Node};
 use crate::pods::{BUSYBOX, IMAGE, docker, import_image, mount};
 use crate::registry::DockerRegistry;
 use crate::{in_pod, run, start_error};
@@ -30,7 +30,7 @@ async fn an_image_that_does_not_exist_is_reported(runtime: &dyn ContainerRuntime
         runtime.find_image(&image).await,
         runtime.pull_image(&image, &[]).await,
     );
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         // For this runtime, images are only names.
         assert_eq!((local_image, pulled), (Ok(Some(image.clone())), Ok(image)));
         return;
@@ -65,7 +65,7 @@ async fn an_image_has_a_command_of_its_own(runtime: &dyn ContainerRuntime, node:
     );
     spec.attempt += 1;
     spec.args.clear();
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         let expected = format!(
             "the process runtime needs a command: it cannot read the entry point of image {IMAGE:?}"
         );
@@ -100,7 +100,7 @@ async fn a_private_image_needs_credentials(runtime: &dyn ContainerRuntime, node:
 
     for secrets in [Vec::new(), vec![wrong.clone().into_bytes()]] {
         let pulled = runtime.pull_image(&image, &secrets).await;
-        if node.kind == Kind::Process {
+        if node.kind == RuntimeKind::Process {
             // This runtime runs no images, so it contacts no registry.
             assert_eq!(pulled.as_ref(), Ok(&image));
             continue;
@@ -130,7 +130,7 @@ async fn the_files_of_an_image_can_be_mounted(runtime: &dyn ContainerRuntime, no
         mount.source = MountSource::Image(IMAGE.to_owned());
         spec.mounts.push(mount);
     }
-    if node.kind == Kind::Process {
+    if node.kind == RuntimeKind::Process {
         let expected = format!(
             "the process runtime has no images, so it cannot mount the files of {IMAGE}; use --runtime kagero"
         );

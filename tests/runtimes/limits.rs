@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::node::{Kind, on_new_node};
+use crate::node::{RuntimeKind, on_new_node};
 
 /// The number in the first of these files that exists.
 fn read_number(files: &[&str]) -> u64 {
@@ -12,7 +12,7 @@ fn read_number(files: &[&str]) -> u64 {
 
 #[actix::test]
 async fn pods_together_get_less_than_the_machine_has() {
-    on_new_node(Kind::Kagero, async |_, _| {
+    on_new_node(RuntimeKind::Kagero, async |_, _| {
         let memory = read_number(&[
             "/sys/fs/cgroup/kagero/memory.max",
             "/sys/fs/cgroup/memory/kagero/memory.limit_in_bytes",

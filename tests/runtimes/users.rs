@@ -3,7 +3,7 @@
 use kagero::agent::{PodUsers, SandboxSpec};
 use kagero::env::runtime::ContainerRuntime;
 
-use crate::node::{Kind, Node, on_new_node};
+use crate::node::{RuntimeKind, Node, on_new_node};
 use crate::{pods, run};
 
 with_each_runtime! {
@@ -13,7 +13,7 @@ with_each_runtime! {
 #[actix::test]
 async fn another_oci_runtime_gives_no_pod_its_own_users() {
     let check = a_pod_that_needs_a_user_namespace_never_runs_without_one;
-    on_new_node(Kind::Runc, check).await;
+    on_new_node(RuntimeKind::Runc, check).await;
 }
 
 /// Starts a pod. Returns the host user id to which the pod's root is mapped, or the error if it does not start.
@@ -40,7 +40,7 @@ async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
 ) {
     let root = async |users| host_uid_of_root(runtime, node, users).await;
     let own = root(PodUsers::Own).await;
-    if node.kind == Kind::Kagero {
+    if node.kind == RuntimeKind::Kagero {
         let (own, default_uid) = (own.unwrap(), root(PodUsers::default()).await.unwrap());
         assert!(own.min(default_uid) >= 65_536, "{own}, {default_uid}");
         assert!(own.abs_diff(default_uid) >= 65_536, "{own}, {default_uid}");
@@ -48,7 +48,7 @@ async fn a_pod_that_needs_a_user_namespace_never_runs_without_one(
         return;
     }
     let error = own.unwrap_err();
-    let reason = if node.kind == Kind::Runc {
+    let reason = if node.kind == RuntimeKind::Runc {
         assert_eq!(root(PodUsers::default()).await, Ok(0));
         "--oci-runtime"
     } else {

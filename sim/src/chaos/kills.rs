@@ -1,9 +1,10 @@
 //! Kills the leader (SIGKILL) again and again. Before each kill, waits until the cluster is complete: all nodes are
 //! Ready, and all voters and standbys exist.
 //!
-//! Measures two times: from the kill until a new leader serves writes, and from the restart of the killed process until
-//! the cluster has replaced the lost voter.
+//! The run measures two durations: from the kill until a new leader serves writes, and from the restart of the killed
+//! process until the cluster has replaced the lost voter.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -14,7 +15,7 @@ use super::testbed::Testbed;
 use crate::clients::Environment;
 use crate::world::faults::Target;
 
-/// How long the cluster runs with all its members before the next kill.
+/// The minimum and maximum time for which the cluster runs with all its members before the next kill.
 const KILL_INTERVAL_MS: (u64, u64) = (300, 1_300);
 /// The run fails if writes are not served again within this time, which is enough for many elections.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,18 +33,19 @@ pub(super) async fn kill_leaders(
             .sleep_random(KILL_INTERVAL_MS.0..=KILL_INTERVAL_MS.1)
             .await;
         testbed.restart_exited()?;
-        let survey = status_probe.take_survey(testbed, &[].into()).await?;
-        let leader = survey.and_then(|survey| survey.find(Target::Leader));
+        let faulty_machines = BTreeSet::new();
+        let survey = status_probe.take_survey(testbed, &faulty_machines).await?;
+        let leader = survey.and_then(|survey| survey.find_machine(Target::Leader));
         let Some(leader) = leader else {
             // The leader has stepped down meanwhile; the next round finds the new one.
             continue;
         };
         let machines = testbed.machines();
-        let number = machines.iter().position(|machine| *machine == leader);
-        let number = number.context("the leader is not a machine of this run")? + 1;
+        let index = machines.iter().position(|machine| *machine == leader);
+        let machine_number = index.context("the leader is not a machine of this run")? + 1;
         testbed.count("fault: leader killed", 1);
-        testbed.note(&format!("{leader} leads and is killed"));
-        testbed.kill(number)?;
+        testbed.add_to_timeline(&format!("{leader} leads and is killed"));
+        testbed.kill(machine_number)?;
         let killed_at = testbed.elapsed();
         while testbed.outage().is_some() {
             if testbed.elapsed() > killed_at + FAILOVER_TIMEOUT {
@@ -52,8 +54,8 @@ pub(super) async fn kill_leaders(
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         // A new process on the same machine proves to the cluster that the old process is dead. Start the new process
-        // only now, so that it takes no CPU time from the election.
-        testbed.start(number)?;
+        // only after the failover, so that it takes no CPU time from the election.
+        testbed.start(machine_number)?;
         if let Some(violation) = testbed.first_violation() {
             bail!("{violation}");
         }

@@ -11,13 +11,15 @@ use crate::measure::figures::{Figure, Figures};
 
 /// The measurements of one run.
 ///
+/// An outage lasts from the leader's death until a write is served again.
+///
 /// Invariant: at most one outage and one loss of a voter are being measured.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     figures: Figures,
     outage_count: u64,
     /// When the leader died; `None` once a write has been served again.
-    outage: Option<Duration>,
+    outage_began_at: Option<Duration>,
     /// The voter that died, and when.
     lost_voter: Option<(String, Duration)>,
     /// When a new process started on the lost voter's machine. The new process proves that the old voter is dead.
@@ -35,11 +37,11 @@ impl Meter {
 
     /// The sequence number of the current outage; `None` if there is no outage.
     pub(super) fn outage(&self) -> Option<u64> {
-        self.outage.map(|_| self.outage_count)
+        self.outage_began_at.map(|_| self.outage_count)
     }
 
     /// Whether a voter was lost and is not replaced yet.
-    pub(super) fn is_degraded(&self) -> bool {
+    pub(super) fn has_lost_voter(&self) -> bool {
         self.lost_voter.is_some()
     }
 
@@ -52,13 +54,14 @@ impl Meter {
     ) {
         leader.clone_into(&mut self.leader);
         self.voters = voters;
-        if let Some((_, since)) = self.lost_voter.take() {
-            let elapsed = |from: Duration| now.saturating_sub(from);
-            self.figures.time(Figure::FullRedundancy, elapsed(since));
-            // If the machine was not restarted, the voter was replaced after a timeout. That case is not measured.
+        if let Some((_, lost_at)) = self.lost_voter.take() {
+            let time_since = |from: Duration| now.saturating_sub(from);
+            self.figures.add_time(Figure::FullRedundancy, time_since(lost_at));
+            // If the machine was not restarted, the voter was replaced after a timeout. Such a replacement is not
+            // measured.
             if let Some(restarted_at) = self.restarted_at.take() {
                 self.figures
-                    .time(Figure::Replacement, elapsed(restarted_at));
+                    .add_time(Figure::Replacement, time_since(restarted_at));
             }
         }
     }
@@ -70,18 +73,18 @@ impl Meter {
     }
 
     /// Records that a machine's process was killed.
-    pub(super) fn on_death(&mut self, name: &str, now: Duration) {
+    pub(super) fn on_kill(&mut self, name: &str, now: Duration) {
         self.on_exit(name, now);
         if self.leader == name {
             self.outage_count += 1;
-            self.outage = Some(now);
+            self.outage_began_at = Some(now);
             // No other leader is known until one reports itself.
             self.leader.clear();
         }
     }
 
-    /// Records that a machine's process ended, killed or not. A process that stops gracefully transfers its leadership
-    /// first.
+    /// Records that a machine's process ended, for any reason. This does not begin an outage, because a process that
+    /// stops gracefully transfers its leadership first.
     pub(super) fn on_exit(&mut self, name: &str, now: Duration) {
         if self.voters.contains(name) && self.lost_voter.is_none() {
             self.lost_voter = Some((name.to_owned(), now));
@@ -102,12 +105,12 @@ impl Meter {
 
     /// Records the acknowledgement of a write that was sent during the outage with the number `outage`. If this write
     /// ends the outage, returns the outage's duration.
-    pub(super) fn on_served(&mut self, outage: u64, now: Duration) -> Option<Duration> {
+    pub(super) fn on_write_served(&mut self, outage: u64, now: Duration) -> Option<Duration> {
         if outage != self.outage_count {
             return None;
         }
-        let elapsed = now.saturating_sub(self.outage.take()?);
-        self.figures.time(Figure::Failover, elapsed);
+        let elapsed = now.saturating_sub(self.outage_began_at.take()?);
+        self.figures.add_time(Figure::Failover, elapsed);
         Some(elapsed)
     }
 }
@@ -120,11 +123,12 @@ mod tests {
         all.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    const fn at(millis: u64) -> Duration {
+    const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
-    fn measured(meter: &Meter) -> Vec<(Figure, u64)> {
+    /// The longest time that was measured for each figure, in milliseconds.
+    fn longest_times(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
         all.map(|(figure, distribution)| (figure, distribution.max))
             .collect()
@@ -133,37 +137,37 @@ mod tests {
     #[test]
     fn a_failover_ends_only_with_a_write_sent_during_that_outage() {
         let mut meter = Meter::default();
-        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(0));
-        meter.on_death("n4", at(50));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), ms(0));
+        meter.on_kill("n4", ms(50));
         assert_eq!(meter.outage(), None, "n4 was not the leader");
-        meter.on_death("n1", at(100));
+        meter.on_kill("n1", ms(100));
         assert_eq!(
-            meter.on_served(0, at(150)),
+            meter.on_write_served(0, ms(150)),
             None,
             "the write was sent before the outage"
         );
-        assert_eq!(meter.on_served(1, at(400)), Some(at(300)));
-        assert_eq!(meter.on_served(1, at(410)), None);
-        assert_eq!(measured(&meter), [(Figure::Failover, 300)]);
+        assert_eq!(meter.on_write_served(1, ms(400)), Some(ms(300)));
+        assert_eq!(meter.on_write_served(1, ms(410)), None);
+        assert_eq!(longest_times(&meter), [(Figure::Failover, 300)]);
     }
 
     #[test]
     fn a_replacement_is_timed_only_from_the_restart_of_the_lost_machine() {
         let mut meter = Meter::default();
-        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(0));
-        meter.on_death("n3", at(100));
-        meter.on_start("n5", at(200));
-        meter.on_start("n3", at(1_100));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), ms(0));
+        meter.on_kill("n3", ms(100));
+        meter.on_start("n5", ms(200));
+        meter.on_start("n3", ms(1_100));
         meter.on_status("n1", names(&["n1", "n2", "n3"]));
-        meter.on_all_voters_running("n1", names(&["n1", "n2", "n4"]), at(2_500));
-        let both = [
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n4"]), ms(2_500));
+        let expected = [
             (Figure::FullRedundancy, 2_400),
             (Figure::Replacement, 1_400),
         ];
-        assert_eq!(measured(&meter), both);
-        meter.on_death("n4", at(3_000));
-        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), at(14_000));
+        assert_eq!(longest_times(&meter), expected);
+        meter.on_kill("n4", ms(3_000));
+        meter.on_all_voters_running("n1", names(&["n1", "n2", "n3"]), ms(14_000));
         let redundancy = (Figure::FullRedundancy, 11_000);
-        assert_eq!(measured(&meter), [redundancy, both[1]]);
+        assert_eq!(longest_times(&meter), [redundancy, expected[1]]);
     }
 }

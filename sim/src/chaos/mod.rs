@@ -2,11 +2,11 @@
 //! schedule of faults, generated from a seed, kills, stops and pauses the processes, and slows or cuts their network.
 //! Meanwhile the simulation's clients send requests over real TCP. The simulation's checkers then check the responses.
 //!
-//! Runs are not repeatable: a seed determines the schedule and the clients' choices, but time is real. A checker can be
-//! used here only if it needs nothing except the clients' histories.
+//! Runs are not repeatable: a seed determines the schedule and the clients' choices, but not the timing. A checker can
+//! be used here only if it needs nothing except the clients' histories.
 //!
-//! Each run is a separate process. That process is PID 1 of a new PID namespace (`unshare --pid --kill-child`), and has
-//! its own network and mounts. When it ends, for any reason, the kernel kills its child processes and removes its
+//! Each run is a separate process, which is PID 1 of a new PID namespace (`unshare --pid --kill-child`), and has its
+//! own network and mounts. When this process ends, for any reason, the kernel kills its child processes and removes its
 //! network and mounts. So no clean-up is needed.
 
 mod kills;
@@ -65,7 +65,7 @@ pub struct ChaosArgs {
     #[arg(long, value_enum, default_value = "storm")]
     scenario: Scenario,
     /// For `storm`: how many seconds faults are injected.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(schedule::SECONDS_MIN..))]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(schedule::STORM_SECONDS_MIN..))]
     seconds: u64,
     /// For `leader-kills`: how many leaders are killed.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
@@ -118,29 +118,29 @@ pub fn run(args: &ChaosArgs) -> Result<bool> {
         );
     }
     let mut total = RunResult::default();
-    let mut failed = 0_u64;
+    let mut failed_runs = 0_u64;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
-        let result = run_seed(args, seed, &kagero)?;
-        print_seed(args, seed, &kagero, &result)?;
-        failed += u64::from(result.failure.is_some());
+        let result = run_in_new_namespaces(args, seed, &kagero)?;
+        print_seed_result(args, seed, &kagero, &result)?;
+        failed_runs += u64::from(result.failure.is_some());
         total.coverage.merge(&result.coverage);
         total.figures.merge(&result.figures);
         total.took += result.took;
         total.fault_tools = result.fault_tools;
     }
-    print_summary(args, &kagero, &total, failed)?;
-    Ok(failed == 0)
+    print_summary(args, &kagero, &total, failed_runs)?;
+    Ok(failed_runs == 0)
 }
 
-/// The program to test, as an absolute path.
+/// Finds the `kagero` program to test, and returns its absolute path.
 fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
     let own_path = std::env::current_exe()?;
-    let folder = own_path
+    let own_directory = own_path
         .parent()
         .context("the program's path has no parent folder")?;
     let candidates = match requested {
         Some(requested) => vec![requested.to_owned()],
-        None => vec![folder.join("kagero"), folder.join("../debug/kagero")],
+        None => vec![own_directory.join("kagero"), own_directory.join("../debug/kagero")],
     };
     let found = candidates.iter().find(|path| path.is_file());
     let Some(found) = found else {
@@ -151,8 +151,8 @@ fn find_kagero(requested: Option<&Path>) -> Result<PathBuf> {
         .context("cannot resolve the path of kagero")
 }
 
-/// Runs one seed in new namespaces.
-fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
+/// Runs one seed: starts this program again with `--inside`, in new namespaces, and reads its result.
+fn run_in_new_namespaces(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
     let scenario = args.scenario.to_possible_value();
     let scenario = scenario.context("the scenario has no name")?;
     let mut child = Command::new("unshare")
@@ -167,11 +167,12 @@ fn run_seed(args: &ChaosArgs, seed: u64, kagero: &Path) -> Result<RunResult> {
         .arg(kagero)
         .arg("--logs")
         .arg(logs_dir(args, seed))
-        // The run ends when this pipe closes. So the run also ends if this parent process is killed.
+        // The child exits when its stdin closes. So the child also exits if this parent process is killed.
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run unshare")?;
+    // Take the pipe, because `wait_with_output` would close it.
     let stdin_pipe = child.stdin.take();
     let output = child.wait_with_output()?;
     drop(stdin_pipe);
@@ -189,7 +190,7 @@ fn logs_dir(args: &ChaosArgs, seed: u64) -> PathBuf {
 }
 
 /// Prints the result of one seed.
-fn print_seed(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) -> Result<()> {
+fn print_seed_result(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) -> Result<()> {
     let mut out = std::io::stderr().lock();
     let seconds = result.took.as_secs();
     let faults = result.coverage.sum("fault");
@@ -212,8 +213,8 @@ fn print_seed(args: &ChaosArgs, seed: u64, kagero: &Path, result: &RunResult) ->
     Ok(())
 }
 
-/// Prints the results of all seeds; `tests/run` parses the last line.
-fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64) -> Result<()> {
+/// Prints the results of all seeds; the script `tests/run` parses the last line.
+fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed_runs: u64) -> Result<()> {
     let mut out = std::io::stdout().lock();
     let distributions = total.figures.distributions();
     if args.json {
@@ -230,7 +231,7 @@ fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64
         let report = json!({
             "firstSeed": args.seed,
             "seeds": args.seeds,
-            "failed": failed,
+            "failed": failed_runs,
             "kagero": kagero,
             "lines": total.fault_tools,
             "coverage": total.coverage,
@@ -258,11 +259,11 @@ fn print_summary(args: &ChaosArgs, kagero: &Path, total: &RunResult, failed: u64
         "  slow and lossy links were made with {}",
         total.fault_tools
     )?;
-    let last = args.seed.saturating_add(args.seeds).saturating_sub(1);
+    let last_seed = args.seed.saturating_add(args.seeds).saturating_sub(1);
     writeln!(
         out,
-        "chaos: {} passed, {failed} failed; seeds {} to {last}, {} faults in {} s; {}",
-        args.seeds - failed,
+        "chaos: {} passed, {failed_runs} failed; seeds {} to {last_seed}, {} faults in {} s; {}",
+        args.seeds - failed_runs,
         args.seed,
         total.coverage.sum("fault"),
         total.took.as_secs(),

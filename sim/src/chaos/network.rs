@@ -7,7 +7,8 @@
 //! Partitions are nftables rules inside a machine. Slow and lossy links use `tc netem` at both ends of the veth pair.
 //!
 //! If the kernel has no netem, nftables drops random packets on a lossy link, and `tc tbf` limits the bandwidth of a
-//! slow link. Packets then wait in a queue for at most the fault's latency, and are dropped if the queue is full.
+//! slow link. On such a slow link, packets wait in a queue for at most the fault's latency, and are dropped if the
+//! queue is full.
 
 use std::fmt::Write as _;
 use std::process::Stdio;
@@ -18,7 +19,7 @@ use tokio::process::Command;
 
 /// Address of the clients, on the bridge.
 const CLIENT_ADDRESS: &str = "10.77.0.254/24";
-/// Addresses of the machines, without that of the clients.
+/// The address range of the machines. It does not include [`CLIENT_ADDRESS`].
 const MACHINE_ADDRESSES: &str = "10.77.0.1-10.77.0.99";
 /// Bandwidth of a slow link if the kernel has no netem. A leader normally needs several times this bandwidth.
 const SLOW_LINK_RATE: &str = "256kbit";
@@ -30,14 +31,14 @@ const JITTER_DIVISOR: u32 = 4;
 /// The faults of a machine's network link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LinkFaults {
-    /// All packets are dropped.
-    pub(super) dead: bool,
+    /// The link is down, so all packets are dropped, including those of clients.
+    pub(super) down: bool,
     /// Packets of this machine do not reach other machines.
     pub(super) mute: bool,
     /// Packets of other machines do not reach this one.
     pub(super) deaf: bool,
     /// Added latency in milliseconds; 0 for none.
-    pub(super) slow_ms: u32,
+    pub(super) latency_ms: u32,
     /// Percentage of lost packets; 0 for none.
     pub(super) loss_percent: u32,
 }
@@ -53,8 +54,8 @@ pub(super) fn address(number: usize) -> String {
     format!("10.77.0.{number}")
 }
 
-/// The network namespace of a machine.
-pub(super) fn namespace(number: usize) -> String {
+/// The name of a machine. The machine's node and its network namespace have the same name.
+pub(super) fn machine_name(number: usize) -> String {
     format!("n{number}")
 }
 
@@ -64,15 +65,15 @@ fn veth_name(number: usize) -> String {
 
 impl Network {
     /// Creates the network for this many machines.
-    pub(super) async fn create(machines: usize) -> Result<Self> {
-        let ip = |arguments: String| async move { run("ip", &arguments).await };
+    pub(super) async fn create(machine_count: usize) -> Result<Self> {
+        let ip = |arguments: String| async move { run_command("ip", &arguments).await };
         ip("link set lo up".to_owned()).await?;
         ip("link add hub type bridge".to_owned()).await?;
         ip(format!("address add {CLIENT_ADDRESS} dev hub")).await?;
         ip("link set hub up".to_owned()).await?;
-        for number in 1..=machines {
+        for number in 1..=machine_count {
             let (netns, veth_name, address) =
-                (namespace(number), veth_name(number), address(number));
+                (machine_name(number), veth_name(number), address(number));
             ip(format!("netns add {netns}")).await?;
             ip(format!(
                 "link add {veth_name} type veth peer name eth0 netns {netns}"
@@ -83,10 +84,10 @@ impl Network {
             ip(format!("-n {netns} link set eth0 up")).await?;
             ip(format!("-n {netns} link set lo up")).await?;
         }
-        let probe = "qdisc add dev lo root netem delay 1ms";
-        let has_netem = run("tc", probe).await.is_ok();
+        let netem_test = "qdisc add dev lo root netem delay 1ms";
+        let has_netem = run_command("tc", netem_test).await.is_ok();
         if has_netem {
-            run("tc", "qdisc del dev lo root").await?;
+            run_command("tc", "qdisc del dev lo root").await?;
         }
         Ok(Self { has_netem })
     }
@@ -101,39 +102,41 @@ impl Network {
     }
 
     /// Applies these faults to a machine's link.
-    pub(super) async fn set(self, number: usize, faults: LinkFaults) -> Result<()> {
-        let state = if faults.dead { "down" } else { "up" };
-        run("ip", &format!("link set {} {state}", veth_name(number))).await?;
-        if faults.dead {
+    pub(super) async fn set_faults(self, number: usize, faults: LinkFaults) -> Result<()> {
+        let state = if faults.down { "down" } else { "up" };
+        run_command("ip", &format!("link set {} {state}", veth_name(number))).await?;
+        if faults.down {
             return Ok(());
         }
-        let loss = if self.has_netem {
+        // nftables simulates packet loss only if netem is not available.
+        let nft_loss_percent = if self.has_netem {
             0
         } else {
             faults.loss_percent
         };
-        apply_nft_rules(number, &rules(faults, loss)).await?;
+        apply_nft_rules(number, &nft_rules(faults, nft_loss_percent)).await?;
         let qdisc = self.qdisc(faults).unwrap_or_else(|| "pfifo".to_owned());
         let commands = [
             format!("qdisc replace dev {} root {qdisc}", veth_name(number)),
             format!(
                 "-n {} qdisc replace dev eth0 root {qdisc}",
-                namespace(number)
+                machine_name(number)
             ),
         ];
         for arguments in commands {
-            run("tc", &arguments).await?;
+            run_command("tc", &arguments).await?;
         }
         Ok(())
     }
 
+    /// The `tc` queueing discipline for these faults; `None` if a plain queue (`pfifo`) is enough.
     fn qdisc(self, faults: LinkFaults) -> Option<String> {
         let LinkFaults {
-            slow_ms,
+            latency_ms,
             loss_percent,
             ..
         } = faults;
-        match (slow_ms, loss_percent) {
+        match (latency_ms, loss_percent) {
             (0, 0) => None,
             (0, loss) if self.has_netem => Some(format!("netem loss {loss}%")),
             (0, _) => None,
@@ -148,15 +151,16 @@ impl Network {
     }
 }
 
-/// The nftables rules of a machine whose link has these faults.
-fn rules(faults: LinkFaults, loss_percent: u32) -> String {
+/// The nftables rules of a machine whose link has these faults. The rules also drop `loss_percent` percent of the
+/// packets at random.
+fn nft_rules(faults: LinkFaults, loss_percent: u32) -> String {
     let mut rules = String::from("flush ruleset\ntable inet chaos {\n");
-    for (hook, interface_match, address_match, drops_machines) in [
+    for (hook, interface_match, address_match, blocks_other_machines) in [
         ("input", "iifname", "ip saddr", faults.deaf),
         ("output", "oifname", "ip daddr", faults.mute),
     ] {
         let mut chain = format!("type filter hook {hook} priority 0; {interface_match} lo accept;");
-        if drops_machines {
+        if blocks_other_machines {
             write!(chain, " {address_match} {MACHINE_ADDRESSES} drop;")
                 .expect("writing to a String cannot fail");
         }
@@ -171,7 +175,7 @@ fn rules(faults: LinkFaults, loss_percent: u32) -> String {
 }
 
 /// Runs a command, which must succeed.
-async fn run(program: &str, arguments: &str) -> Result<()> {
+async fn run_command(program: &str, arguments: &str) -> Result<()> {
     let mut command = Command::new(program);
     command.args(arguments.split(' '));
     let output = command.stdin(Stdio::null()).output().await;
@@ -183,7 +187,7 @@ async fn run(program: &str, arguments: &str) -> Result<()> {
 
 async fn apply_nft_rules(number: usize, rules: &str) -> Result<()> {
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", &namespace(number), "nft", "-f", "-"]);
+    command.args(["netns", "exec", &machine_name(number), "nft", "-f", "-"]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn()?;
     let mut stdin = child.stdin.take().context("nft has no stdin pipe")?;
@@ -205,7 +209,7 @@ mod tests {
             mute: true,
             ..LinkFaults::default()
         };
-        let rules = rules(faults, 0);
+        let rules = nft_rules(faults, 0);
         let chain = |hook: &str| rules.lines().find(|line| line.contains(hook)).unwrap();
         assert!(chain("hook output").contains("ip daddr 10.77.0.1-10.77.0.99 drop"));
         assert!(!chain("hook input").contains("drop"));
@@ -214,7 +218,7 @@ mod tests {
     #[test]
     fn link_faults_use_netem_if_the_kernel_has_it() {
         let faults = LinkFaults {
-            slow_ms: 100,
+            latency_ms: 100,
             loss_percent: 7,
             ..LinkFaults::default()
         };
@@ -224,7 +228,7 @@ mod tests {
             qdisc_with(false).starts_with("tbf "),
             "without netem, a slow link should use tbf"
         );
-        let usual = Network { has_netem: true };
-        assert_eq!(usual.qdisc(LinkFaults::default()), None);
+        let with_netem = Network { has_netem: true };
+        assert_eq!(with_netem.qdisc(LinkFaults::default()), None);
     }
 }

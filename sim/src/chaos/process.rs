@@ -10,61 +10,63 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::network::{address, namespace};
+use super::network::{address, machine_name};
 use crate::world::API_PORT;
 
 const PEER_PORT: u16 = 7443;
+/// This many machines, counted from the first, are the cluster's seed nodes.
+const SEED_NODE_COUNT: usize = 3;
 /// The name of the file with the cluster's secret, in the run's directory.
 pub(super) const SECRET_FILE: &str = "secret";
-/// The log line that contains the Raft identity.
+/// The message of the log line that contains the Raft identity.
 const INCARNATION_LOG_MESSAGE: &str = "incarnation starts";
 
 /// A process that was started and is not known to have exited.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
-    log: PathBuf,
+    log_path: PathBuf,
     incarnation: Option<String>,
 }
 
 /// What a process needs to start.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartOptions<'a> {
-    /// The program.
+    /// The path of the `kagero` program.
     pub(super) kagero: &'a Path,
-    /// Directory for its files and its log.
-    pub(super) files: &'a Path,
+    /// The directory for the process's files and its log.
+    pub(super) run_directory: &'a Path,
     /// Number of the machine, from 1.
-    pub(super) number: usize,
-    /// Number of the machine's boot.
-    pub(super) boot: usize,
-    /// Number of the process on this machine.
-    pub(super) process: usize,
+    pub(super) machine_number: usize,
+    /// How often the machine has rebooted. It is part of the boot id.
+    pub(super) boot_count: usize,
+    /// How many processes have been started on this machine, including this one. It is part of the log's name.
+    pub(super) start_count: usize,
 }
 
 impl Process {
     /// Starts a process in its machine's namespace.
-    pub(super) fn start(start: &StartOptions<'_>) -> Result<Self> {
+    pub(super) fn start(options: &StartOptions<'_>) -> Result<Self> {
         let StartOptions {
             kagero,
-            files,
-            number,
-            boot,
-            process,
-        } = start;
-        let name = namespace(*number);
-        let log = files.join(format!("{name}-{process}.log"));
-        let seeds = (1..=3).map(|seed| format!("{}:{PEER_PORT}", address(seed)));
+            run_directory,
+            machine_number,
+            boot_count,
+            start_count,
+        } = options;
+        let name = machine_name(*machine_number);
+        let log_path = run_directory.join(format!("{name}-{start_count}.log"));
+        let seeds = (1..=SEED_NODE_COUNT).map(|seed| format!("{}:{PEER_PORT}", address(seed)));
         let seeds: Vec<String> = seeds.collect();
-        let endpoint = |port: u16| format!("{}:{port}", address(*number));
+        let endpoint = |port: u16| format!("{}:{port}", address(*machine_number));
         let child = Command::new("ip")
             .args(["netns", "exec", &name])
             .arg(kagero)
             .args(["run", "--runtime", "process"])
             .arg("--secret")
-            .arg(files.join(SECRET_FILE))
+            .arg(run_directory.join(SECRET_FILE))
             .args(["--name", &name, "--machine-id", &name])
-            .args(["--boot-id", &format!("{name}-{boot}")])
+            .args(["--boot-id", &format!("{name}-{boot_count}")])
             .args([
                 "--listen",
                 &endpoint(PEER_PORT),
@@ -73,17 +75,17 @@ impl Process {
             ])
             .args(["--seeds", &seeds.join(",")])
             .arg("--run-dir")
-            .arg(files.join(format!("{name}.run")))
+            .arg(run_directory.join(format!("{name}.run")))
             .arg("--data-dir")
-            .arg(files.join(format!("{name}.data")))
+            .arg(run_directory.join(format!("{name}.data")))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(&log)?)
+            .stderr(File::create(&log_path)?)
             .spawn()
             .context("cannot start a machine's process")?;
         Ok(Self {
             child,
-            log,
+            log_path,
             incarnation: None,
         })
     }
@@ -96,9 +98,9 @@ impl Process {
         Ok(self.incarnation.as_deref())
     }
 
-    /// The content of its log.
+    /// Reads the process's log.
     pub(super) fn log(&self) -> Result<String> {
-        let bytes = fs::read(&self.log).context("cannot read the process's log")?;
+        let bytes = fs::read(&self.log_path).context("cannot read the process's log")?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -121,13 +123,13 @@ impl Process {
         Ok(())
     }
 
-    /// Its exit status, if it has ended.
+    /// The process's exit status, if the process has ended.
     pub(super) fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
         self.child.try_wait().context("cannot wait for the process")
     }
 }
 
-/// Finds the Raft identity in a log, without the terminal's colour codes.
+/// Finds the Raft identity in a log. The log must not contain terminal colour codes.
 fn parse_incarnation(log: &str) -> Option<String> {
     let line = log
         .lines()

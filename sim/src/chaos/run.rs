@@ -1,7 +1,7 @@
 //! One run: creates the machines, starts the clients, injects faults and checks the result. This code runs as the first
 //! process in new PID, network and mount namespaces.
 //!
-//! It does not clean up: the kernel removes everything when this process ends.
+//! The run does not clean up: the kernel removes everything when this process ends.
 
 use std::os::fd::AsFd as _;
 use std::path::Path;
@@ -13,7 +13,7 @@ use tokio::task::LocalSet;
 
 use super::kills::kill_leaders;
 use super::network::Network;
-use super::schedule::{KIND_NAMES, draw};
+use super::schedule::{KIND_NAMES, generate_schedule};
 use super::settle::{Clients, settle, wait_until_complete};
 use super::status_probe::{StatusProbe, poll_status};
 use super::storm::Storm;
@@ -23,9 +23,9 @@ use super::{ChaosArgs, RunResult, Scenario};
 use crate::clients::{self, Environment};
 
 /// Number of machines: three voters and two standbys.
-const MACHINES: usize = 5;
+const MACHINE_COUNT: usize = 5;
 /// Directory for the processes' files, in memory and visible only to this run.
-const FILES_DIRECTORY: &str = "/run/chaos";
+const RUN_DIRECTORY: &str = "/run/chaos";
 
 /// Runs one seed. An error means that the test setup failed. A failure of the cluster is reported in the [`RunResult`].
 pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
@@ -44,7 +44,7 @@ pub(super) fn run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     })
 }
 
-/// Waits until the process that started this one has ended.
+/// Waits until the parent process has ended, which closes this process's stdin. Returns the error that ends the run.
 async fn wait_for_parent_exit() -> anyhow::Error {
     let read_stdin = async {
         let stdin = std::io::stdin().as_fd().try_clone_to_owned()?;
@@ -60,25 +60,25 @@ async fn wait_for_parent_exit() -> anyhow::Error {
 async fn set_up_and_run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     // Named network namespaces need files in /run. Mount a private /run, so that the host does not see these files.
     let mut mount = Command::new("mount");
-    let mounted = mount
+    let mount_status = mount
         .args(["-t", "tmpfs", "tmpfs", "/run"])
         .status()
         .await?;
-    ensure!(mounted.success(), "cannot mount a tmpfs on /run");
-    std::fs::create_dir(FILES_DIRECTORY)?;
-    let network = Network::create(MACHINES).await?;
+    ensure!(mount_status.success(), "cannot mount a tmpfs on /run");
+    std::fs::create_dir(RUN_DIRECTORY)?;
+    let network = Network::create(MACHINE_COUNT).await?;
     let testbed = Testbed::new(
         args.seed,
-        MACHINES,
+        MACHINE_COUNT,
         network,
         kagero,
-        Path::new(FILES_DIRECTORY),
+        Path::new(RUN_DIRECTORY),
     )?;
-    let failure = inject_and_check(args, &testbed).await.err();
+    let failure = run_scenario(args, &testbed).await.err();
     let failure = failure.map(|error| format!("{error:#}"));
     if failure.is_some() {
         testbed
-            .keep_logs(&args.logs)
+            .save_logs(&args.logs)
             .context("the failed run's logs cannot be kept")?;
     }
     let figures = testbed.meter().figures().clone();
@@ -91,15 +91,16 @@ async fn set_up_and_run(args: &ChaosArgs, kagero: &Path) -> Result<RunResult> {
     })
 }
 
-async fn inject_and_check(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
+/// Starts the cluster and the clients, injects the faults, and checks the result. An error fails the run.
+async fn run_scenario(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     let mut status_probe = StatusProbe::default();
-    for number in 1..=MACHINES {
+    for number in 1..=MACHINE_COUNT {
         testbed.start(number)?;
     }
     wait_until_complete(testbed, &mut status_probe)
         .await
         .context("the cluster did not start")?;
-    testbed.note("the cluster is complete");
+    testbed.add_to_timeline("the cluster is complete");
     let clients = Clients {
         witnesses: Witnesses::start(testbed).await?,
         writers: clients::start_writing(testbed),
@@ -111,15 +112,15 @@ async fn inject_and_check(args: &ChaosArgs, testbed: &Testbed) -> Result<()> {
     }
     match args.scenario {
         Scenario::Storm => {
-            let machines = u8::try_from(MACHINES).context("there are too many machines")?;
-            let schedule = draw(args.seed, machines, args.seconds);
+            let machine_count = u8::try_from(MACHINE_COUNT).context("there are too many machines")?;
+            let schedule = generate_schedule(args.seed, machine_count, args.seconds);
             Storm::new(testbed, &mut status_probe, schedule, args.seconds)
                 .inject_all()
                 .await?;
         }
         Scenario::LeaderKills => kill_leaders(testbed, &mut status_probe, args.times).await?,
     }
-    testbed.note("all faults are over");
+    testbed.add_to_timeline("all faults are over");
     settle(testbed, &mut status_probe, clients).await?;
     if args.scenario == Scenario::Storm {
         let required_counters: Vec<String> = KIND_NAMES

@@ -2,9 +2,9 @@
 //!
 //! The schedule consists of rounds. A round contains each kind of fault once, so the first round covers all kinds.
 //!
-//! The simulation's `faults::Schedule` is not used, for two reasons. It skips a fault that does not become safe soon
-//! enough, but the first round must skip no fault. And it has no packet loss, because turmoil's network loses no
-//! packets.
+//! The simulation's `faults::Schedule` is not used, for two reasons. First, it skips a fault if the fault has to wait
+//! too long until it is safe for the majority, but the first round must skip no fault. Second, it has no packet loss,
+//! because the simulated network (turmoil) loses no packets.
 
 use std::fmt;
 
@@ -18,27 +18,28 @@ use crate::world::faults::Target;
 const SEED_SALT: u64 = 0xfa17_5c4e_d01e_0003;
 /// The range of the time between the starts of two faults. Faults often overlap.
 const FAULT_INTERVAL_MS: (u64, u64) = (500, 3_500);
-/// The range of a fault's duration. The shortest fault ends before an election would. The longest lasts more than the
-/// 10 s after which a silent voter is replaced.
+/// The range of a fault's duration. The shortest fault is shorter than an election timeout. The longest fault lasts
+/// more than 10 s, which is the time after which a silent voter is replaced.
 const FAULT_DURATION_MS: (u64, u64) = (200, 12_000);
 /// Added one-way latency of a slow link: from an intercontinental latency up to half an election timeout.
 const ADDED_LATENCY_MS: (u32, u32) = (20, 200);
-/// Percentage of packets lost, each way. TCP turns these losses into delays.
+/// Percentage of packets that are lost in each direction. TCP turns these losses into delays.
 const LOSS_PERCENT: (u32, u32) = (5, 30);
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum FaultKind {
     /// The machine's link is cut, then its process is killed (SIGKILL). Later the machine restarts without its state,
     /// with a new boot id.
-    Lose,
+    LoseMachine,
     /// The process is killed (SIGKILL) and started again at once. The kernel closes its connections.
     Restart,
     /// The process is asked to stop (SIGTERM), and started again later.
     Stop,
     /// The process is suspended (SIGSTOP) and continued.
     Pause,
-    /// Each packet from or to the machine is delayed by this many milliseconds, or its bandwidth is low (`network.rs`).
+    /// Each packet from or to the machine is delayed by this many milliseconds. If the kernel has no netem, the
+    /// bandwidth is limited instead (`network.rs`).
     Slow(u32),
     /// This percentage of packets from and to the machine is lost.
     Lossy(u32),
@@ -50,11 +51,11 @@ pub(super) enum Kind {
     Deaf,
 }
 
-impl Kind {
-    /// Name in coverage tables and in text.
+impl FaultKind {
+    /// The name of this kind in coverage counters and in the timeline.
     pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Lose => "lose",
+            Self::LoseMachine => "lose",
             Self::Restart => "restart",
             Self::Stop => "stop",
             Self::Pause => "pause",
@@ -73,7 +74,7 @@ pub(super) const KIND_NAMES: [&str; 9] = [
 ];
 
 /// The shortest storm, in seconds, that always has time for the first round.
-pub(super) const SECONDS_MIN: u64 = (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
+pub(super) const STORM_SECONDS_MIN: u64 = (KIND_NAMES.len() as u64 * FAULT_INTERVAL_MS.1).div_ceil(1_000);
 
 /// A single fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,13 +82,13 @@ pub(super) struct PlannedFault {
     /// Milliseconds from the start of the storm.
     pub(super) at_ms: u64,
     /// What happens.
-    pub(super) kind: Kind,
+    pub(super) kind: FaultKind,
     /// The machine or role that the fault hits. A role is resolved to a machine when the fault begins.
     pub(super) target: Target,
-    /// Duration in milliseconds; 0 if the fault has none.
-    pub(super) for_ms: u64,
+    /// Duration in milliseconds; 0 for a restart, which has no duration.
+    pub(super) duration_ms: u64,
     /// Whether the fault belongs to the first round. Faults of the first round are never skipped.
-    pub(super) is_first: bool,
+    pub(super) is_in_first_round: bool,
 }
 
 impl fmt::Display for PlannedFault {
@@ -96,68 +97,69 @@ impl fmt::Display for PlannedFault {
             at_ms,
             kind,
             target,
-            for_ms,
+            duration_ms,
             ..
         } = self;
         write!(f, "{at_ms} {}", kind.name())?;
         match kind {
-            Kind::Slow(number) | Kind::Lossy(number) => write!(f, ":{number}")?,
+            FaultKind::Slow(number) | FaultKind::Lossy(number) => write!(f, ":{number}")?,
             _ => {}
         }
-        write!(f, " {target} {for_ms}")
+        write!(f, " {target} {duration_ms}")
     }
 }
 
-/// Draws the schedule of a seed, ordered by time.
-pub(super) fn draw(seed: u64, machines: u8, seconds: u64) -> Vec<PlannedFault> {
+/// Generates the faults for a storm that lasts `seconds`, ordered by time.
+pub(super) fn generate_schedule(seed: u64, machine_count: u8, seconds: u64) -> Vec<PlannedFault> {
     let mut rng = StdRng::seed_from_u64(seed ^ SEED_SALT);
     let mut faults = Vec::new();
     let mut at_ms = 0;
     loop {
-        let is_first = faults.is_empty();
-        for kind in draw_round(&mut rng) {
+        let is_in_first_round = faults.is_empty();
+        for kind in random_round(&mut rng) {
             at_ms += rng.random_range(FAULT_INTERVAL_MS.0..=FAULT_INTERVAL_MS.1);
             if at_ms > seconds * 1_000 {
                 return faults;
             }
             // Cubing the fraction makes short faults frequent, including faults that end before any node notices them.
             let fraction: f64 = rng.random();
-            let duration_ms = FAULT_DURATION_MS.0
+            let random_duration_ms = FAULT_DURATION_MS.0
                 + (fraction.powi(3) * (FAULT_DURATION_MS.1 - FAULT_DURATION_MS.0) as f64) as u64;
             faults.push(PlannedFault {
                 at_ms,
                 kind,
-                target: draw_target(&mut rng, machines),
-                for_ms: if kind == Kind::Restart {
+                target: random_target(&mut rng, machine_count),
+                duration_ms: if kind == FaultKind::Restart {
                     0
                 } else {
-                    duration_ms
+                    random_duration_ms
                 },
-                is_first,
+                is_in_first_round,
             });
         }
     }
 }
 
 /// Each kind once, in random order.
-fn draw_round(rng: &mut StdRng) -> [Kind; KIND_NAMES.len()] {
+fn random_round(rng: &mut StdRng) -> [FaultKind; KIND_NAMES.len()] {
     let mut kinds = [
-        Kind::Lose,
-        Kind::Restart,
-        Kind::Stop,
-        Kind::Pause,
-        Kind::Slow(rng.random_range(ADDED_LATENCY_MS.0..=ADDED_LATENCY_MS.1)),
-        Kind::Lossy(rng.random_range(LOSS_PERCENT.0..=LOSS_PERCENT.1)),
-        Kind::CutOff,
-        Kind::Mute,
-        Kind::Deaf,
+        FaultKind::LoseMachine,
+        FaultKind::Restart,
+        FaultKind::Stop,
+        FaultKind::Pause,
+        FaultKind::Slow(rng.random_range(ADDED_LATENCY_MS.0..=ADDED_LATENCY_MS.1)),
+        FaultKind::Lossy(rng.random_range(LOSS_PERCENT.0..=LOSS_PERCENT.1)),
+        FaultKind::CutOff,
+        FaultKind::Mute,
+        FaultKind::Deaf,
     ];
     kinds.shuffle(rng);
     kinds
 }
 
-fn draw_target(rng: &mut StdRng, machines: u8) -> Target {
-    let number = rng.random_range(0..machines);
+/// A random target: the leader (40%), a follower (30%), a learner (15%) or any machine (15%).
+fn random_target(rng: &mut StdRng, machine_count: u8) -> Target {
+    let number = rng.random_range(0..machine_count);
     match rng.random_range(0..100_u32) {
         0..40 => Target::Leader,
         40..70 => Target::Follower(number),
@@ -175,9 +177,9 @@ mod tests {
     #[test]
     fn the_shortest_storm_of_any_seed_has_every_kind() {
         for seed in 0..200 {
-            let faults = draw(seed, 5, SECONDS_MIN);
-            let first = faults.iter().filter(|planned| planned.is_first);
-            let kinds: BTreeSet<&str> = first.map(|planned| planned.kind.name()).collect();
+            let faults = generate_schedule(seed, 5, STORM_SECONDS_MIN);
+            let first_round = faults.iter().filter(|planned| planned.is_in_first_round);
+            let kinds: BTreeSet<&str> = first_round.map(|planned| planned.kind.name()).collect();
             assert_eq!(kinds, BTreeSet::from(KIND_NAMES), "seed {seed}");
             assert!(faults.is_sorted_by_key(|planned| planned.at_ms));
         }
@@ -185,9 +187,9 @@ mod tests {
 
     #[test]
     fn a_seed_determines_the_schedule_and_a_longer_storm_extends_it() {
-        assert_eq!(draw(7, 5, 60), draw(7, 5, 60));
-        assert_ne!(draw(7, 5, 60), draw(8, 5, 60));
-        let (short, long) = (draw(7, 5, 60), draw(7, 5, 600));
+        assert_eq!(generate_schedule(7, 5, 60), generate_schedule(7, 5, 60));
+        assert_ne!(generate_schedule(7, 5, 60), generate_schedule(8, 5, 60));
+        let (short, long) = (generate_schedule(7, 5, 60), generate_schedule(7, 5, 600));
         assert!(long.starts_with(&short));
         assert!(long.len() > 200, "{}", long.len());
     }

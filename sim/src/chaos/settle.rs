@@ -1,7 +1,8 @@
-//! The end of every run with real processes: the cluster must become complete in time, all acknowledged writes must
-//! exist, and the clients' histories must be correct.
+//! The end of every run with real processes: the cluster must become complete in time (see [`wait_until_complete`]),
+//! all acknowledged writes must exist, and the clients' histories must be correct.
 //!
-//! It corresponds to the simulation's `run/settle.rs`, but checks only what is visible from outside the processes.
+//! This module corresponds to the simulation's `run/settle.rs`, but checks only what is visible from outside the
+//! processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,17 +17,17 @@ use super::witness::{Witnesses, parse_list};
 use crate::checkers::liveness::COMPLETE_TIMEOUT;
 use crate::checkers::{acknowledged, judge_history, liveness, watches};
 use crate::clients::{CONFIG_MAPS, Environment};
-use crate::history::applied::State;
+use crate::history::applied::ObjectState;
 use crate::run::scenarios::steps::ready_nodes;
 
 /// The number of members in a complete cluster of five machines: three voters and two standbys (`raft::Limits`).
-const MEMBERS: usize = 5;
+const MEMBER_COUNT: usize = 5;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Watchers and witnesses (`witness.rs`) must receive the last change within this time. They reconnect every few
 /// seconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(40);
-/// How often the last write is tried. An attempt can fail even in a complete cluster, because the client may still have
-/// a broken connection.
+/// How many times the last write is tried. An attempt can fail even in a complete cluster, because the client may still
+/// have a broken connection.
 const LAST_WRITE_ATTEMPTS: usize = 10;
 
 /// Waits until all nodes are Ready and all voters and standbys exist.
@@ -34,8 +35,8 @@ pub(super) async fn wait_until_complete(
     testbed: &Testbed,
     status_probe: &mut StatusProbe,
 ) -> Result<()> {
-    let began = testbed.elapsed();
-    let mut last_state = String::from("no leader answers");
+    let waiting_since = testbed.elapsed();
+    let mut last_description = String::from("no leader answers");
     loop {
         testbed.restart_exited()?;
         if let Some(violation) = testbed.first_violation() {
@@ -43,7 +44,7 @@ pub(super) async fn wait_until_complete(
         }
         if let Some(survey) = status_probe.take_survey(testbed, &BTreeSet::new()).await? {
             let ready = ready_nodes(&testbed.client(&survey.status.leader)).await;
-            if survey.is_complete(MEMBERS) && ready.len() == testbed.len() {
+            if survey.is_complete(MEMBER_COUNT) && ready.len() == testbed.machine_count() {
                 let (leader, voters) = (&survey.status.leader, survey.voters());
                 testbed
                     .meter()
@@ -54,22 +55,22 @@ pub(super) async fn wait_until_complete(
             let members = members
                 .map(|member| format!("{} {} {}", member.name, member.incarnation, member.role));
             let members: Vec<String> = members.collect();
-            last_state = format!("members: {}; Ready: {ready:?}", members.join(", "));
+            last_description = format!("members: {}; Ready: {ready:?}", members.join(", "));
         }
-        if testbed.elapsed() > began + COMPLETE_TIMEOUT {
-            bail!("the cluster is not complete after {COMPLETE_TIMEOUT:?}: {last_state}");
+        if testbed.elapsed() > waiting_since + COMPLETE_TIMEOUT {
+            bail!("the cluster is not complete after {COMPLETE_TIMEOUT:?}: {last_description}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// The clients that must end before the run is judged.
+/// The clients that must end before the run is checked.
 pub(super) struct Clients {
     /// Clients that write.
     pub(super) writers: Vec<JoinHandle<()>>,
     /// Clients that watch.
     pub(super) watchers: Vec<JoinHandle<()>>,
-    /// Watchers whose events are the reference history.
+    /// The watchers that record every change. The other clients' histories are compared with these changes.
     pub(super) witnesses: Witnesses,
 }
 
@@ -82,16 +83,16 @@ pub(super) async fn settle(
     let faults_ended_at = testbed.elapsed();
     wait_until_complete(testbed, status_probe).await?;
     liveness::check(Some(faults_ended_at), testbed.elapsed())?;
-    testbed.note("the cluster is complete again");
+    testbed.add_to_timeline("the cluster is complete again");
     testbed.stop_writing();
     for writer in clients.writers {
         writer.await.context("a client panicked")?;
     }
     let last_revision = make_last_write(testbed).await?;
     testbed.applied_history().note_revision(last_revision);
-    let began = testbed.elapsed();
-    while !(clients.witnesses.have_seen(last_revision) && have_caught_up(testbed)) {
-        if testbed.elapsed() > began + CATCH_UP_TIMEOUT {
+    let waiting_since = testbed.elapsed();
+    while !(clients.witnesses.have_seen(last_revision) && watchers_have_caught_up(testbed)) {
+        if testbed.elapsed() > waiting_since + CATCH_UP_TIMEOUT {
             let problem = if clients.witnesses.have_seen(last_revision) {
                 "a watcher did not catch up"
             } else {
@@ -149,7 +150,8 @@ async fn make_last_write(testbed: &Testbed) -> Result<u64> {
     ))
 }
 
-fn have_caught_up(testbed: &Testbed) -> bool {
+/// Whether every watcher has received the last change that it should see.
+fn watchers_have_caught_up(testbed: &Testbed) -> bool {
     let (applied_history, history) = (testbed.applied_history(), testbed.history());
     watches::have_caught_up(&applied_history, &history.positions)
 }
@@ -163,17 +165,17 @@ async fn check_all_machines(testbed: &Testbed) -> Result<()> {
         acknowledged::check(&testbed.acknowledged(), &list)
             .with_context(|| format!("on {name}"))?;
         let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;
-        let seen = objects_at_end(testbed);
-        let is_different = |(key, state): &(&String, &State)| seen.get(*key) != Some(*state);
-        let unseen = objects.iter().find(is_different);
+        let witnessed_objects = witnessed_objects_at_end(testbed);
+        let is_different = |(key, state): &(&String, &ObjectState)| witnessed_objects.get(*key) != Some(*state);
+        let not_witnessed = objects.iter().find(is_different);
         ensure!(
-            unseen.is_none(),
-            "{name} lists an object that no witness saw: {unseen:?}"
+            not_witnessed.is_none(),
+            "{name} lists an object that no witness saw: {not_witnessed:?}"
         );
-        let unlisted = seen.keys().find(|key| !objects.contains_key(*key));
+        let not_listed = witnessed_objects.keys().find(|key| !objects.contains_key(*key));
         ensure!(
-            unlisted.is_none(),
-            "{name} does not list {unlisted:?}, which no witness saw deleted"
+            not_listed.is_none(),
+            "{name} does not list {not_listed:?}, which no witness saw deleted"
         );
         testbed.applied_history().note_revision(revision);
     }
@@ -181,9 +183,9 @@ async fn check_all_machines(testbed: &Testbed) -> Result<()> {
 }
 
 /// The objects that exist at the end, according to the witnesses.
-fn objects_at_end(testbed: &Testbed) -> BTreeMap<String, State> {
+fn witnessed_objects_at_end(testbed: &Testbed) -> BTreeMap<String, ObjectState> {
     let mut objects = BTreeMap::new();
-    for change in testbed.applied_history().all() {
+    for change in testbed.applied_history().all_changes() {
         match &change.current {
             Some(state) => objects.insert(change.name.clone(), state.clone()),
             None => objects.remove(&change.name),

@@ -1,5 +1,5 @@
 //! [`StatusProbe`]: asks the machines over HTTP for the leader and the voters, and decides whether another fault is
-//! safe.
+//! safe, that is, whether a majority of the voters would still work.
 //!
 //! Each answer is also checked: there must be one cluster, and one leader per term.
 
@@ -32,38 +32,39 @@ pub(super) struct StatusProbe {
 pub(super) struct ClusterSurvey {
     /// The leader's report.
     pub(super) status: ClusterStatus,
-    /// Raft identities of the running processes, by name.
+    /// The Raft identities of the running processes, by machine name.
     running: BTreeMap<String, String>,
 }
 
-/// The cluster's status from one machine, if it answers in time.
-pub(super) async fn status(client: &Client) -> Option<ClusterStatus> {
-    let reported = client
+/// Requests the cluster's status from one machine; `None` if the machine does not answer in time.
+pub(super) async fn request_status(client: &Client) -> Option<ClusterStatus> {
+    let response = client
         .clone()
         .with_deadline(REQUEST_TIMEOUT)
         .get(STATUS_PATH)
         .await;
-    serde_json::from_value(reported.ok()?).ok()
+    serde_json::from_value(response.ok()?).ok()
 }
 
 impl StatusProbe {
-    /// Requests the status from all machines that have no fault.
+    /// Requests the status from all machines that have no fault, and keeps the report with the newest term. Returns
+    /// `None` if no machine answers.
     pub(super) async fn take_survey(
         &mut self,
         testbed: &Testbed,
         faulty_machines: &BTreeSet<String>,
     ) -> Result<Option<ClusterSurvey>> {
-        let healthy_machines = testbed.running().into_iter();
+        let healthy_machines = testbed.running_machines().into_iter();
         let healthy_machines = healthy_machines.filter(|name| !faulty_machines.contains(name));
         let clients: Vec<Client> = healthy_machines.map(|name| testbed.client(&name)).collect();
-        let reported = join_all(clients.iter().map(status)).await;
+        let reports = join_all(clients.iter().map(request_status)).await;
         let mut newest: Option<ClusterStatus> = None;
-        for status in reported.into_iter().flatten() {
+        for status in reports.into_iter().flatten() {
             self.check(&status)?;
-            let leader_term = |report: &ClusterStatus| (report.epoch, report.term);
+            let epoch_and_term = |report: &ClusterStatus| (report.epoch, report.term);
             if newest
                 .as_ref()
-                .is_none_or(|known| leader_term(known) < leader_term(&status))
+                .is_none_or(|newest| epoch_and_term(newest) < epoch_and_term(&status))
             {
                 newest = Some(status);
             }
@@ -77,6 +78,7 @@ impl StatusProbe {
         Ok(survey)
     }
 
+    /// Checks that there is only one cluster, that it never needed a recovery, and that each term has one leader.
     fn check(&mut self, status: &ClusterStatus) -> Result<()> {
         let cluster = self.cluster.get_or_insert(status.cluster_id.clone());
         ensure!(
@@ -123,18 +125,18 @@ impl ClusterSurvey {
             && voters.iter().all(|member| self.is_running(member))
     }
 
-    /// Whether [`Self::has_all_voters`] holds, the cluster has this many members, and all of them run.
-    pub(super) fn is_complete(&self, members: usize) -> bool {
-        let all = &self.status.members;
+    /// Whether the cluster has all its voters and `member_count` members in total, and all members run.
+    pub(super) fn is_complete(&self, member_count: usize) -> bool {
+        let members = &self.status.members;
         self.has_all_voters()
-            && all.len() == members
-            && all.iter().all(|member| self.is_running(member))
+            && members.len() == member_count
+            && members.iter().all(|member| self.is_running(member))
     }
 
     /// Whether a fault may be injected into `machine` in addition to `faulty_machines`. At most one voter may be unable
     /// to work. In a joint configuration, this limit applies to incoming and outgoing voters together. So both sets of
     /// voters keep a majority, whether or not the membership change completes.
-    pub(super) fn is_safe(&self, machine: &str, faulty_machines: &BTreeSet<String>) -> bool {
+    pub(super) fn is_fault_safe(&self, machine: &str, faulty_machines: &BTreeSet<String>) -> bool {
         let members = &self.status.members;
         let can_work = |member: &MemberStatus| {
             self.is_running(member)
@@ -147,14 +149,14 @@ impl ClusterSurvey {
     }
 
     /// The name of the machine that currently has the target's role or number.
-    pub(super) fn find(&self, target: Target) -> Option<String> {
+    pub(super) fn find_machine(&self, target: Target) -> Option<String> {
         let members = &self.status.members;
-        let names_where = |wanted: &dyn Fn(&MemberStatus) -> bool| -> Vec<String> {
+        let names_where = |has_role: &dyn Fn(&MemberStatus) -> bool| -> Vec<String> {
             let running = members.iter().filter(|member| self.is_running(member));
-            let wanted = running.filter(|member| wanted(member));
-            wanted.map(|member| member.name.clone()).collect()
+            let matching = running.filter(|member| has_role(member));
+            matching.map(|member| member.name.clone()).collect()
         };
-        let (all, number) = match target {
+        let (candidates, number) = match target {
             Target::Leader => (names_where(&|member| member.role == "leader"), 0),
             Target::Follower(number) => (names_where(&|member| member.role == "voter"), number),
             Target::Learner(number) | Target::Worker(number) => {
@@ -168,8 +170,8 @@ impl ClusterSurvey {
             // Each fault of `sim chaos` hits one machine.
             Target::Machines(_) => return None,
         };
-        let index = usize::from(number).checked_rem(all.len())?;
-        Some(all[index].clone())
+        let index = usize::from(number).checked_rem(candidates.len())?;
+        Some(candidates[index].clone())
     }
 }
 
@@ -180,10 +182,10 @@ pub(super) async fn poll_status(testbed: Testbed, name: String) {
     let client = testbed.client(&name);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if !testbed.meter().is_degraded() {
+        if !testbed.meter().has_lost_voter() {
             continue;
         }
-        let Some(status) = status(&client).await else {
+        let Some(status) = request_status(&client).await else {
             continue;
         };
         match testbed.incarnations() {
@@ -196,7 +198,7 @@ pub(super) async fn poll_status(testbed: Testbed, name: String) {
                         .on_all_voters_running(leader, voters, testbed.elapsed());
                 }
             }
-            Err(error) => testbed.report_broken(format!("{error:#}")),
+            Err(error) => testbed.report_violation(format!("{error:#}")),
         }
     }
 }
@@ -205,6 +207,7 @@ pub(super) async fn poll_status(testbed: Testbed, name: String) {
 mod tests {
     use super::*;
 
+    /// A member is given as (name, incarnation, role), and a running process as (name, incarnation).
     fn survey(members: &[(&str, &str, &str)], running: &[(&str, &str)]) -> ClusterSurvey {
         let member = |(name, incarnation, role): &(&str, &str, &str)| MemberStatus {
             name: (*name).to_owned(),
@@ -233,7 +236,7 @@ mod tests {
                 members: members.iter().map(member).collect(),
             },
             running: running
-                .map(|(n, i)| ((*n).to_owned(), (*i).to_owned()))
+                .map(|(name, incarnation)| ((*name).to_owned(), (*incarnation).to_owned()))
                 .collect(),
         }
     }
@@ -254,10 +257,10 @@ mod tests {
         let all = [("n1", "a"), ("n2", "b"), ("n3", "c"), ("n4", "d")];
         let survey = survey(&MEMBERS, &all);
         assert!(survey.has_all_voters() && survey.is_complete(4));
-        assert!(survey.is_safe("n1", &names(&[])));
-        assert!(survey.is_safe("n1", &names(&["n4"])));
-        assert!(survey.is_safe("n4", &names(&["n1"])));
-        assert!(!survey.is_safe("n2", &names(&["n1"])));
+        assert!(survey.is_fault_safe("n1", &names(&[])));
+        assert!(survey.is_fault_safe("n1", &names(&["n4"])));
+        assert!(survey.is_fault_safe("n4", &names(&["n1"])));
+        assert!(!survey.is_fault_safe("n2", &names(&["n1"])));
     }
 
     #[test]
@@ -265,12 +268,12 @@ mod tests {
         let restarted = [("n1", "a"), ("n2", "b2"), ("n3", "c"), ("n4", "d")];
         let survey = survey(&MEMBERS, &restarted);
         assert!(!survey.has_all_voters());
-        assert!(!survey.is_safe("n3", &names(&[])));
+        assert!(!survey.is_fault_safe("n3", &names(&[])));
         assert!(
-            survey.is_safe("n2", &names(&[])),
+            survey.is_fault_safe("n2", &names(&[])),
             "n2 already counts as dead"
         );
-        assert_eq!(survey.find(Target::Follower(0)).as_deref(), Some("n3"));
-        assert_eq!(survey.find(Target::Leader).as_deref(), Some("n1"));
+        assert_eq!(survey.find_machine(Target::Follower(0)).as_deref(), Some("n3"));
+        assert_eq!(survey.find_machine(Target::Leader).as_deref(), Some("n1"));
     }
 }

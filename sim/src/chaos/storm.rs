@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use super::schedule::{Kind, PlannedFault};
+use super::schedule::{FaultKind, PlannedFault};
 use super::status_probe::{ClusterSurvey, StatusProbe};
 use super::testbed::Testbed;
 use crate::clients::Environment;
@@ -18,15 +18,16 @@ use crate::clients::Environment;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A fault is skipped after it has waited this long, unless it is the first fault of its kind.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
-/// How much longer than planned the storm may last, because the first fault of each kind waits until it is safe.
-/// Replacing a silent voter takes 10 s, and three voters in a row may have to be replaced.
+/// How much longer than planned the storm may last. The storm can take longer because the first fault of each kind
+/// waits until it is safe. Replacing a silent voter takes 10 s, and three voters in a row may have to be replaced.
 const OVERTIME_MAX: Duration = Duration::from_secs(90);
 
 /// A fault that has begun and not ended.
 struct ActiveFault {
-    kind: Kind,
-    number: usize,
-    name: String,
+    kind: FaultKind,
+    machine_number: usize,
+    machine_name: String,
+    /// When the fault ends, as time since the start of the storm.
     ends_at: Duration,
 }
 
@@ -34,9 +35,10 @@ struct ActiveFault {
 pub(super) struct Storm<'a> {
     testbed: &'a Testbed,
     status_probe: &'a mut StatusProbe,
+    /// When the storm began, as time since the start of the run.
     began: Duration,
-    seconds: u64,
-    /// Faults that have not begun, latest first.
+    planned_seconds: u64,
+    /// Faults that are not due yet, latest first.
     upcoming: Vec<PlannedFault>,
     /// Faults that are due, but not safe yet.
     waiting: Vec<PlannedFault>,
@@ -49,13 +51,13 @@ impl<'a> Storm<'a> {
         testbed: &'a Testbed,
         status_probe: &'a mut StatusProbe,
         schedule: Vec<PlannedFault>,
-        seconds: u64,
+        planned_seconds: u64,
     ) -> Self {
         Self {
             testbed,
             status_probe,
             began: testbed.elapsed(),
-            seconds,
+            planned_seconds,
             upcoming: schedule.into_iter().rev().collect(),
             waiting: Vec::new(),
             active: Vec::new(),
@@ -64,7 +66,7 @@ impl<'a> Storm<'a> {
 
     /// Injects faults until all of them have ended.
     pub(super) async fn inject_all(mut self) -> Result<()> {
-        let planned_end = Duration::from_secs(self.seconds);
+        let planned_end = Duration::from_secs(self.planned_seconds);
         loop {
             self.testbed.restart_exited()?;
             if let Some(violation) = self.testbed.first_violation() {
@@ -78,7 +80,7 @@ impl<'a> Storm<'a> {
             if self.upcoming.is_empty() && self.waiting.is_empty() && self.active.is_empty() {
                 return Ok(());
             }
-            if self.now() > planned_end + OVERTIME_MAX {
+            if self.elapsed() > planned_end + OVERTIME_MAX {
                 let waiting: Vec<String> =
                     self.waiting.iter().map(PlannedFault::to_string).collect();
                 bail!("these faults never became safe: {waiting:?}");
@@ -87,28 +89,29 @@ impl<'a> Storm<'a> {
         }
     }
 
-    fn now(&self) -> Duration {
+    /// The time since the storm began.
+    fn elapsed(&self) -> Duration {
         self.testbed.elapsed().saturating_sub(self.began)
     }
 
     fn faulty_machines(&self) -> BTreeSet<String> {
         let active = self.active.iter();
-        active.map(|active| active.name.clone()).collect()
+        active.map(|active| active.machine_name.clone()).collect()
     }
 
     /// Moves due faults to `waiting`, and skips the faults that have waited too long.
     fn queue_due_faults(&mut self) {
-        let now = self.now();
+        let elapsed = self.elapsed();
         let due_at = |planned: &PlannedFault| Duration::from_millis(planned.at_ms);
-        while let Some(next) = self.upcoming.pop_if(|next| due_at(next) <= now) {
+        while let Some(next) = self.upcoming.pop_if(|next| due_at(next) <= elapsed) {
             self.waiting.push(next);
         }
         let testbed = self.testbed;
         self.waiting.retain(|planned| {
-            let should_keep = planned.is_first || now < due_at(planned) + SKIP_TIMEOUT;
+            let should_keep = planned.is_in_first_round || elapsed < due_at(planned) + SKIP_TIMEOUT;
             if !should_keep {
                 testbed.count(&format!("left out: {}", planned.kind.name()), 1);
-                testbed.note(&format!("left out: {planned}"));
+                testbed.add_to_timeline(&format!("left out: {planned}"));
             }
             should_keep
         });
@@ -125,93 +128,93 @@ impl<'a> Storm<'a> {
             return Ok(());
         };
         let find_victim = |planned: &PlannedFault, survey: &ClusterSurvey| {
-            let name = survey.find(planned.target)?;
+            let name = survey.find_machine(planned.target)?;
             let can_inject =
-                !faulty_machines.contains(&name) && survey.is_safe(&name, &faulty_machines);
+                !faulty_machines.contains(&name) && survey.is_fault_safe(&name, &faulty_machines);
             can_inject.then_some(name)
         };
-        let mut found = self.waiting.iter().enumerate();
-        let found =
-            found.find_map(|(index, planned)| Some((index, find_victim(planned, &survey)?)));
-        let Some((index, name)) = found else {
+        let mut waiting = self.waiting.iter().enumerate();
+        let first_safe =
+            waiting.find_map(|(index, planned)| Some((index, find_victim(planned, &survey)?)));
+        let Some((index, name)) = first_safe else {
             return Ok(());
         };
         let planned = self.waiting.remove(index);
-        self.begin(&planned, &name).await
+        self.begin_fault(&planned, &name).await
     }
 
-    async fn begin(&mut self, planned: &PlannedFault, name: &str) -> Result<()> {
+    async fn begin_fault(&mut self, planned: &PlannedFault, name: &str) -> Result<()> {
         let testbed = self.testbed;
         let machines = testbed.machines();
-        let number = machines.iter().position(|machine| machine == name);
-        let number = number.context("the target is not a machine of this run")? + 1;
+        let index = machines.iter().position(|machine| machine == name);
+        let machine_number = index.context("the target is not a machine of this run")? + 1;
         testbed.count(&format!("fault: {}", planned.kind.name()), 1);
-        testbed.note(&format!("planned {planned} hits {name}"));
+        testbed.add_to_timeline(&format!("planned {planned} hits {name}"));
         match planned.kind {
-            Kind::Lose => testbed.lose(number).await?,
-            Kind::Restart => {
-                testbed.kill(number)?;
-                testbed.start(number)?;
+            FaultKind::LoseMachine => testbed.lose_machine(machine_number).await?,
+            FaultKind::Restart => {
+                testbed.kill(machine_number)?;
+                testbed.start(machine_number)?;
             }
-            Kind::Stop => testbed.stop(number).await?,
-            Kind::Pause => testbed.pause(number, true)?,
-            Kind::Slow(ms) => {
+            FaultKind::Stop => testbed.stop(machine_number).await?,
+            FaultKind::Pause => testbed.pause(machine_number)?,
+            FaultKind::Slow(ms) => {
                 testbed
-                    .set_link_faults(number, |link| link.slow_ms = ms)
+                    .set_link_faults(machine_number, |link| link.latency_ms = ms)
                     .await?;
             }
-            Kind::Lossy(percent) => {
+            FaultKind::Lossy(percent) => {
                 testbed
-                    .set_link_faults(number, |link| link.loss_percent = percent)
+                    .set_link_faults(machine_number, |link| link.loss_percent = percent)
                     .await?;
             }
-            Kind::CutOff => {
-                let cut =
-                    testbed.set_link_faults(number, |link| (link.mute, link.deaf) = (true, true));
-                cut.await?;
+            FaultKind::CutOff => {
+                let cut_off =
+                    testbed.set_link_faults(machine_number, |link| (link.mute, link.deaf) = (true, true));
+                cut_off.await?;
             }
-            Kind::Mute => {
+            FaultKind::Mute => {
                 testbed
-                    .set_link_faults(number, |link| link.mute = true)
+                    .set_link_faults(machine_number, |link| link.mute = true)
                     .await?;
             }
-            Kind::Deaf => {
+            FaultKind::Deaf => {
                 testbed
-                    .set_link_faults(number, |link| link.deaf = true)
+                    .set_link_faults(machine_number, |link| link.deaf = true)
                     .await?;
             }
         }
-        if planned.kind != Kind::Restart {
+        if planned.kind != FaultKind::Restart {
             self.active.push(ActiveFault {
                 kind: planned.kind,
-                number,
-                name: name.to_owned(),
-                ends_at: self.now() + Duration::from_millis(planned.for_ms),
+                machine_number,
+                machine_name: name.to_owned(),
+                ends_at: self.elapsed() + Duration::from_millis(planned.duration_ms),
             });
         }
         Ok(())
     }
 
     async fn end_expired_faults(&mut self) -> Result<()> {
-        let now = self.now();
-        while let Some(index) = self.active.iter().position(|active| active.ends_at <= now) {
+        let elapsed = self.elapsed();
+        while let Some(index) = self.active.iter().position(|active| active.ends_at <= elapsed) {
             let ActiveFault {
-                kind, number, name, ..
+                kind, machine_number, machine_name, ..
             } = self.active.remove(index);
             let testbed = self.testbed;
-            testbed.note(&format!("{} of {name} is over", kind.name()));
+            testbed.add_to_timeline(&format!("{} of {machine_name} is over", kind.name()));
             match kind {
-                Kind::Restart | Kind::Stop => testbed.start(number)?,
-                Kind::Pause => testbed.pause(number, false)?,
-                Kind::Lose => {
+                FaultKind::Restart | FaultKind::Stop => testbed.start(machine_number)?,
+                FaultKind::Pause => testbed.resume(machine_number)?,
+                FaultKind::LoseMachine => {
                     testbed
-                        .set_link_faults(number, |link| link.dead = false)
+                        .set_link_faults(machine_number, |link| link.down = false)
                         .await?;
-                    testbed.start(number)?;
+                    testbed.start(machine_number)?;
                 }
-                Kind::Slow(_) | Kind::Lossy(_) | Kind::CutOff | Kind::Mute | Kind::Deaf => {
+                FaultKind::Slow(_) | FaultKind::Lossy(_) | FaultKind::CutOff | FaultKind::Mute | FaultKind::Deaf => {
                     testbed
-                        .set_link_faults(number, |link| {
+                        .set_link_faults(machine_number, |link| {
                             *link = super::network::LinkFaults::default();
                         })
                         .await?;

@@ -1,7 +1,7 @@
 //! [`Testbed`]: the shared state of a run with real machines, i.e. their processes, network links, histories and
-//! counters. Clients and fault injection use it.
+//! counters. The clients and the code that injects faults use this state.
 //!
-//! It corresponds to the simulation's `world.rs`. `storm.rs` decides which faults are safe.
+//! The testbed corresponds to the simulation's `world.rs`. `storm.rs` decides which faults are safe.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::meter::Meter;
-use super::network::{LinkFaults, Network, address, namespace};
+use super::network::{LinkFaults, Network, address, machine_name};
 use super::process::{Process, SECRET_FILE, StartOptions};
 use crate::checkers::acknowledged::Acknowledged;
 use crate::clients::Environment;
@@ -50,9 +50,9 @@ struct Inner {
     began: Instant,
     network: Network,
     /// The network through which clients reach the machines' APIs.
-    clients: Rc<dyn ClientNetwork>,
+    client_network: Rc<dyn ClientNetwork>,
     kagero: PathBuf,
-    files: PathBuf,
+    run_directory: PathBuf,
     /// The machines by number, from 1.
     machines: RefCell<BTreeMap<usize, Machine>>,
     rng: RefCell<StdRng>,
@@ -76,24 +76,24 @@ struct Machine {
 }
 
 impl Testbed {
-    /// Creates machines on this network; none runs yet. Processes write their logs and other files to `files`.
+    /// Creates machines on this network; none runs yet. Processes write their logs and other files to `run_directory`.
     pub(super) fn new(
         seed: u64,
-        machines: usize,
+        machine_count: usize,
         network: Network,
         kagero: &Path,
-        files: &Path,
+        run_directory: &Path,
     ) -> Result<Self> {
-        let secret = files.join(SECRET_FILE);
+        let secret = run_directory.join(SECRET_FILE);
         fs::write(&secret, SECRET_TEXT)?;
         let credentials = Credentials::administrator(&read_secret(&secret)?)?;
-        let numbers = 1..=machines;
+        let numbers = 1..=machine_count;
         let inner = Inner {
             began: Instant::now(),
             network,
-            clients: credentials.network("")?,
+            client_network: credentials.network("")?,
             kagero: kagero.to_owned(),
-            files: files.to_owned(),
+            run_directory: run_directory.to_owned(),
             machines: RefCell::new(numbers.map(|n| (n, Machine::default())).collect()),
             rng: RefCell::new(StdRng::seed_from_u64(seed)),
             coverage: RefCell::default(),
@@ -112,7 +112,7 @@ impl Testbed {
     }
 
     /// Number of machines.
-    pub(super) fn len(&self) -> usize {
+    pub(super) fn machine_count(&self) -> usize {
         self.inner.machines.borrow().len()
     }
 
@@ -121,8 +121,8 @@ impl Testbed {
         self.inner.began.elapsed()
     }
 
-    /// Writes a line into the timeline.
-    pub(super) fn note(&self, what: &str) {
+    /// Adds a line with the current time to the timeline, a log of the run's events that is saved if the run fails.
+    pub(super) fn add_to_timeline(&self, what: &str) {
         let seconds = self.elapsed().as_secs_f64();
         let line = format!("{seconds:8.3} {what}\n");
         self.inner.timeline.borrow_mut().push_str(&line);
@@ -159,50 +159,50 @@ impl Testbed {
     }
 
     /// Starts a machine's process.
-    pub(super) fn start(&self, number: usize) -> Result<()> {
+    pub(super) fn start(&self, machine_number: usize) -> Result<()> {
         let mut machines = self.inner.machines.borrow_mut();
-        let machine = machines.get_mut(&number).context("no such machine")?;
+        let machine = machines.get_mut(&machine_number).context("no such machine")?;
         machine.start_count += 1;
         let process = Process::start(&StartOptions {
             kagero: &self.inner.kagero,
-            files: &self.inner.files,
-            number,
-            boot: machine.boot_count,
-            process: machine.start_count,
+            run_directory: &self.inner.run_directory,
+            machine_number,
+            boot_count: machine.boot_count,
+            start_count: machine.start_count,
         })?;
         machine.process = Some(process);
         drop(machines);
-        self.meter().on_start(&namespace(number), self.elapsed());
-        self.note(&format!("{} starts", namespace(number)));
+        self.meter().on_start(&machine_name(machine_number), self.elapsed());
+        self.add_to_timeline(&format!("{} starts", machine_name(machine_number)));
         Ok(())
     }
 
     /// Kills a machine's process (SIGKILL).
-    pub(super) fn kill(&self, number: usize) -> Result<()> {
-        let process = self.take_process(number)?;
-        self.meter().on_death(&namespace(number), self.elapsed());
+    pub(super) fn kill(&self, machine_number: usize) -> Result<()> {
+        let process = self.take_process(machine_number)?;
+        self.meter().on_kill(&machine_name(machine_number), self.elapsed());
         process.kill()?;
-        self.note(&format!("{} was killed", namespace(number)));
+        self.add_to_timeline(&format!("{} was killed", machine_name(machine_number)));
         Ok(())
     }
 
     /// Simulates the loss of a machine. When the machine starts again, it has a new boot id.
-    pub(super) async fn lose(&self, number: usize) -> Result<()> {
+    pub(super) async fn lose_machine(&self, machine_number: usize) -> Result<()> {
         // Cut the link first: the peers of a lost machine must see silence, not closed connections.
-        self.set_link_faults(number, |link| link.dead = true)
+        self.set_link_faults(machine_number, |link| link.down = true)
             .await?;
-        self.kill(number)?;
+        self.kill(machine_number)?;
         let mut machines = self.inner.machines.borrow_mut();
         machines
-            .get_mut(&number)
+            .get_mut(&machine_number)
             .context("no such machine")?
             .boot_count += 1;
         Ok(())
     }
 
     /// Asks a machine's process to stop (SIGTERM) and waits until the process has exited.
-    pub(super) async fn stop(&self, number: usize) -> Result<()> {
-        let mut process = self.take_process(number)?;
+    pub(super) async fn stop(&self, machine_number: usize) -> Result<()> {
+        let mut process = self.take_process(machine_number)?;
         let signalled_at = Instant::now();
         process.signal(Signal::TERM)?;
         let status = loop {
@@ -213,28 +213,36 @@ impl Testbed {
                 process.kill()?;
                 bail!(
                     "{} did not stop within {STOP_TIMEOUT:?} of SIGTERM",
-                    namespace(number)
+                    machine_name(machine_number)
                 );
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
-        self.meter().on_exit(&namespace(number), self.elapsed());
+        self.meter().on_exit(&machine_name(machine_number), self.elapsed());
         let took = signalled_at.elapsed();
-        self.note(&format!(
+        self.add_to_timeline(&format!(
             "{} stopped after {took:?}: {status}",
-            namespace(number)
+            machine_name(machine_number)
         ));
         if !status.success() {
-            bail!("{} stopped on SIGTERM with {status}", namespace(number));
+            bail!("{} stopped on SIGTERM with {status}", machine_name(machine_number));
         }
         Ok(())
     }
 
-    /// Suspends a machine's process (SIGSTOP), or continues it.
-    pub(super) fn pause(&self, number: usize, paused: bool) -> Result<()> {
+    /// Suspends a machine's process (SIGSTOP).
+    pub(super) fn pause(&self, machine_number: usize) -> Result<()> {
+        self.send_signal(machine_number, Signal::STOP)
+    }
+
+    /// Continues a machine's suspended process (SIGCONT).
+    pub(super) fn resume(&self, machine_number: usize) -> Result<()> {
+        self.send_signal(machine_number, Signal::CONT)
+    }
+
+    fn send_signal(&self, machine_number: usize, signal: Signal) -> Result<()> {
         let machines = self.inner.machines.borrow();
-        let process = machines[&number].process.as_ref();
-        let signal = if paused { Signal::STOP } else { Signal::CONT };
+        let process = machines[&machine_number].process.as_ref();
         process
             .context("the machine has no process")?
             .signal(signal)
@@ -243,22 +251,23 @@ impl Testbed {
     /// Changes the faults of a machine's network link.
     pub(super) async fn set_link_faults(
         &self,
-        number: usize,
+        machine_number: usize,
         change: impl FnOnce(&mut LinkFaults),
     ) -> Result<()> {
         let link_faults = {
             let mut machines = self.inner.machines.borrow_mut();
-            let machine = machines.get_mut(&number).context("no such machine")?;
+            let machine = machines.get_mut(&machine_number).context("no such machine")?;
             change(&mut machine.link_faults);
             machine.link_faults
         };
-        self.inner.network.set(number, link_faults).await
+        self.inner.network.set_faults(machine_number, link_faults).await
     }
 
-    /// Restarts processes that ended by themselves, as a service manager does. A panic is an error.
+    /// Restarts processes that ended by themselves, as a service manager does. Returns an error if a process panicked
+    /// or was ended by a signal.
     pub(super) fn restart_exited(&self) -> Result<()> {
         let mut exited = Vec::new();
-        for (number, machine) in self.inner.machines.borrow_mut().iter_mut() {
+        for (machine_number, machine) in self.inner.machines.borrow_mut().iter_mut() {
             let Some(process) = &mut machine.process else {
                 continue;
             };
@@ -267,33 +276,33 @@ impl Testbed {
             };
             let log = process.log()?;
             if let Some(panic) = find_panic(&log) {
-                bail!("{} panicked: {panic}", namespace(*number));
+                bail!("{} panicked: {panic}", machine_name(*machine_number));
             }
             let last_line = log.lines().last().unwrap_or_default().to_owned();
             if status.code().is_none() {
                 bail!(
                     "{} ended by itself, {status}: {last_line}",
-                    namespace(*number)
+                    machine_name(*machine_number)
                 );
             }
             machine.process = None;
-            exited.push((*number, format!("{status}: {last_line}")));
+            exited.push((*machine_number, format!("{status}: {last_line}")));
         }
-        for (number, exit_status) in exited {
-            self.meter().on_exit(&namespace(number), self.elapsed());
-            self.note(&format!(
-                "{} ended by itself, {exit_status}",
-                namespace(number)
+        for (machine_number, exit_description) in exited {
+            self.meter().on_exit(&machine_name(machine_number), self.elapsed());
+            self.add_to_timeline(&format!(
+                "{} ended by itself, {exit_description}",
+                machine_name(machine_number)
             ));
             self.count("process: ended by itself", 1);
-            self.start(number)?;
+            self.start(machine_number)?;
         }
         Ok(())
     }
 
     /// Checks all logs for panics, including those of processes that were killed or stopped.
     pub(super) fn check_panics(&self) -> Result<()> {
-        for path in self.logs()? {
+        for path in self.log_paths()? {
             let log = fs::read(&path)?;
             if let Some(panic) = find_panic(&String::from_utf8_lossy(&log)) {
                 bail!("{} contains a panic: {panic}", path.display());
@@ -303,35 +312,35 @@ impl Testbed {
     }
 
     /// The logs of all processes of this run.
-    fn logs(&self) -> Result<Vec<PathBuf>> {
-        let mut logs = Vec::new();
-        for entry in fs::read_dir(&self.inner.files)? {
+    fn log_paths(&self) -> Result<Vec<PathBuf>> {
+        let mut log_paths = Vec::new();
+        for entry in fs::read_dir(&self.inner.run_directory)? {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == "log") {
-                logs.push(path);
+                log_paths.push(path);
             }
         }
-        Ok(logs)
+        Ok(log_paths)
     }
 
     /// The Raft identity of each running process, by machine name. A process that has not logged its identity yet is
     /// omitted.
     pub(super) fn incarnations(&self) -> Result<BTreeMap<String, String>> {
-        let mut all = BTreeMap::new();
-        for (number, machine) in self.inner.machines.borrow_mut().iter_mut() {
+        let mut incarnations = BTreeMap::new();
+        for (machine_number, machine) in self.inner.machines.borrow_mut().iter_mut() {
             if let Some(process) = &mut machine.process
                 && let Some(incarnation) = process.incarnation()?
             {
-                all.insert(namespace(*number), incarnation.to_owned());
+                incarnations.insert(machine_name(*machine_number), incarnation.to_owned());
             }
         }
-        Ok(all)
+        Ok(incarnations)
     }
 
     /// Copies all logs and the timeline into a directory.
-    pub(super) fn keep_logs(&self, directory: &Path) -> Result<()> {
+    pub(super) fn save_logs(&self, directory: &Path) -> Result<()> {
         fs::create_dir_all(directory)?;
-        for path in self.logs()? {
+        for path in self.log_paths()? {
             let name = path
                 .file_name()
                 .context("the log's path has no file name")?;
@@ -342,9 +351,9 @@ impl Testbed {
         Ok(())
     }
 
-    fn take_process(&self, number: usize) -> Result<Process> {
+    fn take_process(&self, machine_number: usize) -> Result<Process> {
         let mut machines = self.inner.machines.borrow_mut();
-        let machine = machines.get_mut(&number).context("no such machine")?;
+        let machine = machines.get_mut(&machine_number).context("no such machine")?;
         machine.process.take().context("the machine has no process")
     }
 }
@@ -358,32 +367,32 @@ fn find_panic(log: &str) -> Option<String> {
 
 impl Environment for Testbed {
     fn machines(&self) -> Vec<String> {
-        (1..=self.len()).map(namespace).collect()
+        (1..=self.machine_count()).map(machine_name).collect()
     }
 
-    fn running(&self) -> Vec<String> {
+    fn running_machines(&self) -> Vec<String> {
         let machines = self.inner.machines.borrow();
         let running = machines
             .iter()
             .filter(|(_, machine)| machine.process.is_some());
-        running.map(|(number, _)| namespace(*number)).collect()
+        running.map(|(machine_number, _)| machine_name(*machine_number)).collect()
     }
 
     fn client(&self, node: &str) -> Client {
-        let number = (1..=self.len()).find(|number| namespace(*number) == node);
-        let host = address(number.expect("clients ask only existing machines"));
-        Client::new(self.inner.clients.clone(), format!("{host}:{API_PORT}"))
+        let machine_number = (1..=self.machine_count()).find(|number| machine_name(*number) == node);
+        let host = address(machine_number.expect("clients ask only existing machines"));
+        Client::new(self.inner.client_network.clone(), format!("{host}:{API_PORT}"))
     }
 
-    fn draw_from(&self, range: RangeInclusive<u64>) -> u64 {
+    fn random_in(&self, range: RangeInclusive<u64>) -> u64 {
         self.inner.rng.borrow_mut().random_range(range)
     }
 
-    fn writing(&self) -> bool {
+    fn should_keep_writing(&self) -> bool {
         self.inner.writing.get()
     }
 
-    fn watching(&self) -> bool {
+    fn should_keep_watching(&self) -> bool {
         self.inner.watching.get()
     }
 
@@ -399,14 +408,14 @@ impl Environment for Testbed {
         self.inner.coverage.borrow_mut().add(what, times);
     }
 
-    fn report_broken(&self, what: String) {
-        self.note(&format!("broken: {what}"));
+    fn report_violation(&self, what: String) {
+        self.add_to_timeline(&format!("broken: {what}"));
         self.inner.first_violation.borrow_mut().get_or_insert(what);
     }
 
     fn measure_write(&self, _revision: u64) {
         // This write cannot show that an outage has ended, because it may have been sent before the leader died. Only
-        // the probe client records when it sent a request.
+        // the probe client (`clients/probe.rs`) records during which outage it sent a request.
     }
 
     fn outage(&self) -> Option<u64> {
@@ -415,8 +424,8 @@ impl Environment for Testbed {
 
     fn measure_probe(&self, outage: u64, _revision: u64) {
         let now = self.elapsed();
-        if let Some(took) = self.meter().on_served(outage, now) {
-            self.note(&format!("served again after {took:?}"));
+        if let Some(took) = self.meter().on_write_served(outage, now) {
+            self.add_to_timeline(&format!("served again after {took:?}"));
         }
     }
 }

@@ -6,8 +6,8 @@
 //!
 //! - All witnesses must receive the same changes, whichever machine they ask (`AppliedHistory` compares them).
 //! - The watch checker checks witnesses like any other watcher.
-//! - At least one witness must have no gap.
-//! - The last list must match the end of the history.
+//! - At least one witness must receive all changes up to the last write, without a gap.
+//! - At the end of the run, each machine must list exactly the objects that result from the history.
 //!
 //! One kind of bug remains undetected: all machines omit the same change from every watch, while their lists and
 //! responses stay correct.
@@ -27,11 +27,11 @@ use tokio::time::Instant;
 use super::testbed::Testbed;
 use crate::clients::watchers::parse_event;
 use crate::clients::{CONFIG_MAPS, Environment};
-use crate::history::applied::{Change, Content, State};
-use crate::history::{Chain, Leg, Line};
+use crate::history::applied::{Change, Content, ObjectState};
+use crate::history::{Watch, Connection, WatchEvent};
 
 /// Number of witnesses. Each witness first connects to a different machine.
-const WITNESSES: usize = 3;
+const WITNESS_COUNT: usize = 3;
 /// The watcher number of the first witness. It is high so that witnesses and other watchers have different numbers.
 const FIRST_WATCHER_NUMBER: usize = 100;
 /// How often to check whether witnesses should end.
@@ -43,6 +43,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(50);
 
 /// The witnesses of a run.
 pub(super) struct Witnesses {
+    /// For each witness, the revision up to which it has received all changes.
     positions: Vec<Rc<Cell<Revision>>>,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -54,12 +55,12 @@ impl Witnesses {
             positions: Vec::new(),
             tasks: Vec::new(),
         };
-        for number in 0..WITNESSES {
+        for number in 0..WITNESS_COUNT {
             let position = Rc::new(Cell::default());
             let mut witness = Witness {
                 testbed: testbed.clone(),
                 number,
-                seen: BTreeMap::new(),
+                known_objects: BTreeMap::new(),
                 position: position.clone(),
             };
             witness.list_initial_objects().await?;
@@ -76,7 +77,7 @@ impl Witnesses {
         positions.any(|position| position.get() >= revision)
     }
 
-    /// Waits until the witnesses end, which they do when [`Environment::watching`] becomes false.
+    /// Waits until the witnesses end, which they do when [`Environment::should_keep_watching`] becomes false.
     pub(super) async fn join(self) -> Result<()> {
         for task in self.tasks {
             task.await.context("a witness panicked")?;
@@ -89,12 +90,12 @@ struct Witness {
     testbed: Testbed,
     number: usize,
     /// The last known state of each object.
-    seen: BTreeMap<String, State>,
+    known_objects: BTreeMap<String, ObjectState>,
     position: Rc<Cell<Revision>>,
 }
 
 /// The revision of a list, and the objects in it.
-pub(super) fn parse_list(list: &Value) -> Option<(Revision, BTreeMap<String, State>)> {
+pub(super) fn parse_list(list: &Value) -> Option<(Revision, BTreeMap<String, ObjectState>)> {
     let revision = |object: &Value| {
         let text = object["metadata"]["resourceVersion"].as_str()?;
         text.parse::<Revision>().ok()
@@ -103,20 +104,21 @@ pub(super) fn parse_list(list: &Value) -> Option<(Revision, BTreeMap<String, Sta
         let name = item["metadata"]["name"].as_str()?.to_owned();
         let content = Rc::new(Content::of(item));
         let revision = revision(item)?;
-        Some((name, State { revision, content }))
+        Some((name, ObjectState { revision, content }))
     };
     let items = list["items"].as_array()?.iter();
     Some((revision(list)?, items.map(state).collect::<Option<_>>()?))
 }
 
 impl Witness {
-    fn node(&self, attempt: usize) -> String {
+    /// The machine that this witness asks in this attempt. Each attempt goes to the next machine.
+    fn node_for_attempt(&self, attempt: usize) -> String {
         let machines = self.testbed.machines();
         machines[(self.number + attempt) % machines.len()].clone()
     }
 
     async fn list_initial_objects(&mut self) -> Result<()> {
-        let list = self.testbed.client(&self.node(0)).get(CONFIG_MAPS).await?;
+        let list = self.testbed.client(&self.node_for_attempt(0)).get(CONFIG_MAPS).await?;
         let (revision, objects) = parse_list(&list).context("the list has no valid revisions")?;
         for (name, state) in &objects {
             let change = Change {
@@ -127,69 +129,70 @@ impl Witness {
             };
             self.record_change(change);
         }
-        self.seen = objects;
+        self.known_objects = objects;
         self.position.set(revision);
         Ok(())
     }
 
     async fn run(mut self) {
-        let mut chain = Chain {
+        let mut watch = Watch {
             watcher: FIRST_WATCHER_NUMBER + self.number,
             selector: None,
-            legs: Vec::new(),
+            connections: Vec::new(),
         };
         let mut attempt = 0;
-        while self.testbed.watching() {
-            let leg = self.watch_once(attempt).await;
-            chain.legs.push(leg);
+        while self.testbed.should_keep_watching() {
+            let connection = self.watch_once(attempt).await;
+            watch.connections.push(connection);
             attempt += 1;
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
-        self.testbed.history().chains.push(chain);
+        self.testbed.history().watches.push(watch);
     }
 
-    async fn watch_once(&mut self, attempt: usize) -> Leg {
-        let (node, after) = (self.node(attempt), self.position.get());
+    /// Watches over one connection until that connection ends, and returns the received events.
+    async fn watch_once(&mut self, attempt: usize) -> Connection {
+        let (node, after) = (self.node_for_attempt(attempt), self.position.get());
         let path =
             format!("{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&resourceVersion={after}");
         let client = self.testbed.client(&node).with_deadline(IDLE_TIMEOUT);
-        let mut leg = Leg {
+        let mut connection = Connection {
             node,
             after: Some(after),
-            lines: Vec::new(),
-            gone: None,
+            events: Vec::new(),
+            compacted_up_to: None,
         };
         match client.watch(&path).await {
-            Ok(lines) => self.read_events(lines, &mut leg).await,
-            Err(error) => self.on_refused(error.code()),
+            Ok(lines) => self.read_events(lines, &mut connection).await,
+            Err(error) => self.count_if_gone(error.code()),
         }
-        leg
+        connection
     }
 
-    /// Counts a watch that was rejected with 410 Gone. The machine no longer has the requested changes, but another
-    /// machine may still have them.
-    fn on_refused(&self, code: Option<u16>) {
+    /// Counts a rejected watch if the status is 410 Gone. In that case the machine no longer has the requested changes,
+    /// but another machine may still have them.
+    fn count_if_gone(&self, code: Option<u16>) {
         if code == Some(410) {
             self.testbed.count("witness: 410 Gone", 1);
         }
     }
 
-    async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) {
+    async fn read_events(&mut self, mut lines: Lines, connection: &mut Connection) {
         let mut last_received = Instant::now();
-        while self.testbed.watching() {
+        while self.testbed.should_keep_watching() {
             match lines.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
                     last_received = Instant::now();
                     if event["type"] == "ERROR" {
                         let code = event["object"]["code"].as_u64();
-                        return self.on_refused(code.and_then(|code| code.try_into().ok()));
+                        return self.count_if_gone(code.and_then(|code| code.try_into().ok()));
                     }
-                    let Some(line) = parse_event(&event) else {
+                    let Some(watch_event) = parse_event(&event) else {
                         let message = format!("a witness received an invalid event: {event}");
-                        return self.testbed.report_broken(message);
+                        return self.testbed.report_violation(message);
                     };
-                    self.apply_event(&line);
-                    leg.lines.push(line);
+                    self.apply_event(&watch_event);
+                    connection.events.push(watch_event);
                 }
                 Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
                 Ok(None) | Err(_) => return,
@@ -197,23 +200,23 @@ impl Witness {
         }
     }
 
-    fn apply_event(&mut self, line: &Line) {
-        let (name, revision, current) = match line {
-            Line::Added(name, revision, content) | Line::Modified(name, revision, content) => {
-                let state = State {
+    fn apply_event(&mut self, watch_event: &WatchEvent) {
+        let (name, revision, current) = match watch_event {
+            WatchEvent::Added(name, revision, content) | WatchEvent::Modified(name, revision, content) => {
+                let state = ObjectState {
                     revision: *revision,
                     content: Rc::new(content.clone()),
                 };
                 (name, *revision, Some(state))
             }
-            Line::Deleted(name, revision, _) => (name, *revision, None),
-            Line::Bookmark(revision) | Line::InitialEnd(revision) => {
+            WatchEvent::Deleted(name, revision, _) => (name, *revision, None),
+            WatchEvent::Bookmark(revision) | WatchEvent::InitialEnd(revision) => {
                 return self.position.set(*revision);
             }
         };
         let previous = match &current {
-            Some(state) => self.seen.insert(name.clone(), state.clone()),
-            None => self.seen.remove(name),
+            Some(state) => self.known_objects.insert(name.clone(), state.clone()),
+            None => self.known_objects.remove(name),
         };
         self.position.set(revision);
         self.record_change(Change {
@@ -225,13 +228,13 @@ impl Witness {
     }
 
     fn record_change(&self, change: Change) {
-        let node = format!("witness {}", self.number);
+        let witness_name = format!("witness {}", self.number);
         if let Err(error) = self
             .testbed
             .applied_history()
-            .add_watched_change(&node, change)
+            .add_watched_change(&witness_name, change)
         {
-            self.testbed.report_broken(error.to_string());
+            self.testbed.report_violation(error.to_string());
         }
     }
 }
@@ -253,13 +256,14 @@ mod tests {
         }
     }
 
-    fn written(revision: Revision, mark: &str) -> Change {
+    /// The creation of the object `a`. `mark` is a text that identifies its content.
+    fn creation(revision: Revision, mark: &str) -> Change {
         let content = Rc::new(content(mark));
         Change {
             revision,
             name: "a".to_owned(),
             previous: None,
-            current: Some(State { revision, content }),
+            current: Some(ObjectState { revision, content }),
         }
     }
 
@@ -267,16 +271,16 @@ mod tests {
     fn witnesses_that_contradict_each_other_are_found() {
         let mut applied_history = AppliedHistory::default();
         assert_eq!(
-            applied_history.add_watched_change("0", written(4, "x")),
+            applied_history.add_watched_change("0", creation(4, "x")),
             Ok(true)
         );
         assert_eq!(
-            applied_history.add_watched_change("1", written(4, "x")),
+            applied_history.add_watched_change("1", creation(4, "x")),
             Ok(false)
         );
         assert!(
             applied_history
-                .add_watched_change("1", written(4, "y"))
+                .add_watched_change("1", creation(4, "y"))
                 .is_err()
         );
     }
@@ -296,16 +300,16 @@ mod tests {
         };
         let mut applied_history = AppliedHistory::default();
         applied_history
-            .add_watched_change("0", written(4, "x"))
+            .add_watched_change("0", creation(4, "x"))
             .unwrap();
         applied_history.note_revision(9);
         let mut history = History::default();
         history.operations.push(create(4, "x"));
         judge_history(&history, &applied_history, |_, _| {}).unwrap();
         history.operations[0] = create(5, "y");
-        let broken = judge_history(&history, &applied_history, |_, _| {}).unwrap_err();
-        let why = "an acknowledged write is not in the replicas' history";
-        assert!(broken.to_string().contains(why), "{broken}");
+        let violation = judge_history(&history, &applied_history, |_, _| {}).unwrap_err();
+        let expected_reason = "an acknowledged write is not in the replicas' history";
+        assert!(violation.to_string().contains(expected_reason), "{violation}");
     }
 
     #[test]
@@ -315,7 +319,7 @@ mod tests {
         let list = json!({ "metadata": { "resourceVersion": "9" }, "items": [item] });
         let (revision, objects) = parse_list(&list).unwrap();
         assert_eq!(revision, 9);
-        assert_eq!(Some(&objects["a"]), written(4, "x").current.as_ref());
+        assert_eq!(Some(&objects["a"]), creation(4, "x").current.as_ref());
         assert!(parse_list(&json!({ "items": [] })).is_none());
     }
 }

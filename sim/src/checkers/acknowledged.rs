@@ -5,12 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use kagero::store::Revision;
 use serde_json::Value;
 
-/// Names of objects whose creation was acknowledged, by revision.
+/// The objects whose creation was acknowledged.
 #[derive(Debug, Default)]
-pub struct Acknowledged(BTreeMap<Revision, String>, Excused);
+pub struct Acknowledged {
+    /// The objects that must still exist.
+    required: NamesByRevision,
+    /// The objects that may be lost, because the cluster was restored or recovered to an older state.
+    may_be_lost: NamesByRevision,
+}
 
-/// Acknowledged objects that are allowed to be lost, because the cluster was restored or recovered to an older state.
-type Excused = BTreeMap<Revision, String>;
+/// Names of objects, by the revision of their creation.
+type NamesByRevision = BTreeMap<Revision, String>;
 
 /// A violation of durability.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -18,12 +23,12 @@ pub enum DurabilityError {
     /// Acknowledged objects do not exist.
     #[error("{} acknowledged writes are lost: {names:?}", names.len())]
     Lost {
-        /// Their names.
+        /// The names of the lost objects.
         names: Vec<String>,
     },
     /// Two writes were acknowledged with the same revision.
     #[error("{first} and {second} were both acknowledged at revision {revision}")]
-    Shared {
+    DuplicateRevision {
         /// The revision.
         revision: Revision,
         /// The write that was acknowledged first.
@@ -33,7 +38,7 @@ pub enum DurabilityError {
     },
     /// An acknowledgement names no revision.
     #[error("{name} was acknowledged without a resourceVersion")]
-    Unversioned {
+    NoRevision {
         /// The object's name.
         name: String,
     },
@@ -44,11 +49,11 @@ impl Acknowledged {
     pub fn add(&mut self, name: &str, revision: Option<Revision>) -> Result<(), DurabilityError> {
         let Some(revision) = revision else {
             let name = name.to_owned();
-            return Err(DurabilityError::Unversioned { name });
+            return Err(DurabilityError::NoRevision { name });
         };
-        match self.0.insert(revision, name.to_owned()) {
+        match self.required.insert(revision, name.to_owned()) {
             None => Ok(()),
-            Some(first) => Err(DurabilityError::Shared {
+            Some(first) => Err(DurabilityError::DuplicateRevision {
                 revision,
                 first,
                 second: name.to_owned(),
@@ -58,37 +63,37 @@ impl Acknowledged {
 
     /// Allows the writes between the revisions `after` and `before` (both exclusive) to be lost. Used when the cluster
     /// was restored or recovered to an older state. Returns the number of these writes.
-    pub fn excuse(&mut self, after: Revision, before: Revision) -> usize {
-        let may_be_lost = |revision: &Revision| *revision > after && *revision < before;
-        let (excused, kept): (Excused, Excused) = std::mem::take(&mut self.0)
+    pub fn allow_loss_between(&mut self, after: Revision, before: Revision) -> usize {
+        let is_in_range = |revision: &Revision| *revision > after && *revision < before;
+        let (in_range, kept): (NamesByRevision, NamesByRevision) = std::mem::take(&mut self.required)
             .into_iter()
-            .partition(|(revision, _)| may_be_lost(revision));
-        self.0 = kept;
-        let count = excused.len();
-        self.1.extend(excused);
+            .partition(|(revision, _)| is_in_range(revision));
+        self.required = kept;
+        let count = in_range.len();
+        self.may_be_lost.extend(in_range);
         count
     }
 
     /// The revisions of all acknowledged writes that are not in `list`, including writes that are allowed to be lost.
     pub fn missing(&self, list: &Value) -> Vec<Revision> {
         let items = list["items"].as_array().map(Vec::as_slice);
-        let names = items.unwrap_or_default().iter();
-        let found: BTreeSet<&str> = names
+        let items = items.unwrap_or_default().iter();
+        let listed_names: BTreeSet<&str> = items
             .filter_map(|item| item["metadata"]["name"].as_str())
             .collect();
-        let missing = self.0.iter().chain(&self.1);
-        let missing = missing.filter(|(_, name)| !found.contains(name.as_str()));
+        let all_writes = self.required.iter().chain(&self.may_be_lost);
+        let missing = all_writes.filter(|(_, name)| !listed_names.contains(name.as_str()));
         missing.map(|(revision, _)| *revision).collect()
     }
 
     /// Number of acknowledged writes that must still exist.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.required.len()
     }
 
     /// Whether [`Self::len`] is zero.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.required.is_empty()
     }
 }
 
@@ -97,7 +102,7 @@ pub fn check(acknowledged: &Acknowledged, list: &Value) -> Result<(), Durability
     let missing = acknowledged.missing(list);
     let names = missing
         .iter()
-        .filter_map(|revision| acknowledged.0.get(revision));
+        .filter_map(|revision| acknowledged.required.get(revision));
     let names: Vec<String> = names.cloned().collect();
     if names.is_empty() {
         return Ok(());
@@ -124,9 +129,9 @@ mod tests {
         );
         assert!(acknowledged.add("c", Some(5)).is_err());
         assert_eq!(
-            acknowledged.excuse(3, 5),
+            acknowledged.allow_loss_between(3, 5),
             1,
-            "only `a`, at revision 4, should be excused"
+            "only `a`, at revision 4, is between 3 and 5"
         );
         let empty_list = json!({ "items": [] });
         assert_eq!(acknowledged.missing(&empty_list), [5, 4]);
@@ -136,9 +141,9 @@ mod tests {
             Err(DurabilityError::Lost { names })
         );
         assert_eq!(
-            acknowledged.excuse(5, 9),
+            acknowledged.allow_loss_between(5, 9),
             0,
-            "a write in the snapshot should not be excused"
+            "the lower bound should be exclusive"
         );
         assert!(acknowledged.add("d", None).is_err());
     }

@@ -12,7 +12,8 @@ use crate::world::World;
 /// The checker's state. The checker runs after every step, so it saves time by doing nothing if no pods have changed.
 #[derive(Debug, Default)]
 pub struct Addresses {
-    last: BTreeMap<String, Vec<IpAddr>>,
+    /// The pod addresses of each machine at the previous call.
+    last_addresses: BTreeMap<String, Vec<IpAddr>>,
 }
 
 /// Two pods have the same address.
@@ -28,29 +29,29 @@ pub struct SharedAddress {
 }
 
 impl Addresses {
-    /// Checks all running pods. Returns the number of pods, for a coverage counter. Returns 0 if the pods are unchanged
-    /// or all on one machine.
+    /// Checks all running pods. Returns the number of pods, for a coverage counter. Returns 0 if the addresses are
+    /// unchanged, if all pods are on one machine, or after the first epoch.
     pub fn observe(&mut self, world: &World) -> Result<u64, SharedAddress> {
         let machines = world.machines();
         let current = machines.map(|name| (name.to_owned(), world.machine(name).addresses()));
-        let current: BTreeMap<_, _> = current.filter(|(_, pods)| !pods.is_empty()).collect();
-        if current == self.last {
+        let current: BTreeMap<_, _> = current.filter(|(_, addresses)| !addresses.is_empty()).collect();
+        if current == self.last_addresses {
             return Ok(0);
         }
-        self.last = current;
-        let mut epochs = world.cluster_views().into_values();
-        if epochs.any(|view| view.soft_state.cluster.epoch > 0) {
+        self.last_addresses = current;
+        let mut views = world.cluster_views().into_values();
+        if views.any(|view| view.soft_state.cluster.epoch > 0) {
             return Ok(0);
         }
-        check(&self.last)
+        check(&self.last_addresses)
     }
 }
 
 fn check(machines: &BTreeMap<String, Vec<IpAddr>>) -> Result<u64, SharedAddress> {
-    let mut seen = BTreeMap::new();
-    for (machine, pods) in machines {
-        for address in pods {
-            if let Some(first) = seen.insert(address, machine) {
+    let mut machine_by_address = BTreeMap::new();
+    for (machine, addresses) in machines {
+        for address in addresses {
+            if let Some(first) = machine_by_address.insert(address, machine) {
                 return Err(SharedAddress {
                     address: *address,
                     first: first.clone(),
@@ -60,7 +61,7 @@ fn check(machines: &BTreeMap<String, Vec<IpAddr>>) -> Result<u64, SharedAddress>
         }
     }
     Ok(if machines.len() > 1 {
-        seen.len() as u64
+        machine_by_address.len() as u64
     } else {
         0
     })
@@ -72,10 +73,10 @@ mod tests {
 
     #[test]
     fn two_pods_with_the_same_address_are_found() {
-        let address = |last: u8| IpAddr::from([10, 42, 0, last]);
-        let machine_with = |name: &str, pods: &[u8]| {
-            let pods: Vec<_> = pods.iter().copied().map(address).collect();
-            (name.to_owned(), pods)
+        let address = |last_octet: u8| IpAddr::from([10, 42, 0, last_octet]);
+        let machine_with = |name: &str, addresses: &[u8]| {
+            let addresses: Vec<_> = addresses.iter().copied().map(address).collect();
+            (name.to_owned(), addresses)
         };
         assert_eq!(
             check(&[machine_with("a", &[2, 3])].into()),

@@ -1,6 +1,6 @@
 //! Bounded memory: a node's log and watch history stay within their configured bounds.
 //!
-//! Does not check mailboxes, because the product does not publish their lengths.
+//! The actors' mailboxes are not checked, because Kagero does not publish their lengths.
 
 use kagero::actors::raft::cluster_view::ClusterView;
 use kagero::raft::Config;
@@ -21,7 +21,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 256;
 /// changed nothing.
 const OUTCOME_BYTES_PER_REVISION: u64 = 128;
 
-/// The maximum sizes of a node's memory, in bytes.
+/// The maximum sizes of a node's watch history and log, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// The maximum size of the watch history.
@@ -34,28 +34,29 @@ impl Bounds {
     /// The bounds for a simulated node, given the state that the node has published.
     pub fn of(plan: &Plan, cluster_view: &ClusterView) -> Self {
         let view = &cluster_view.view;
-        let records = view.len() as u64 * RECORD_OVERHEAD_BYTES;
-        let snapshot = view.value_bytes() + records + view.revision() * OUTCOME_BYTES_PER_REVISION;
-        let leader_snapshot_bytes = cluster_view.soft_state.leads.then_some(snapshot);
-        Self::of_config(&plan.consensus, plan.watch_history, leader_snapshot_bytes)
+        let record_overhead = view.len() as u64 * RECORD_OVERHEAD_BYTES;
+        let snapshot_bytes = view.value_bytes() + record_overhead + view.revision() * OUTCOME_BYTES_PER_REVISION;
+        let leader_snapshot_bytes = cluster_view.soft_state.leads.then_some(snapshot_bytes);
+        Self::from_config(&plan.consensus, plan.watch_history, leader_snapshot_bytes)
     }
 
     /// Computes the bounds from the configuration. For a leader, `leader_snapshot_bytes` is the maximum size of its
     /// snapshot. A leader keeps that many additional bytes of log, so that a member can continue from the log after it
-    /// got the snapshot.
-    fn of_config(
+    /// has received the snapshot.
+    fn from_config(
         config: &Config,
         history: HistoryBounds,
         leader_snapshot_bytes: Option<u64>,
     ) -> Self {
-        let kept_bytes = leader_snapshot_bytes.map_or(config.log_bytes_kept as u64, |snapshot| {
-            (LAGGING_MEMBER_LOG_FACTOR * config.log_bytes_kept) as u64 + snapshot
+        let kept_bytes = leader_snapshot_bytes.map_or(config.log_bytes_kept as u64, |snapshot_bytes| {
+            (LAGGING_MEMBER_LOG_FACTOR * config.log_bytes_kept) as u64 + snapshot_bytes
         });
         let payload_limit = config.uncommitted_bytes_max;
-        let uncommitted = payload_limit + payload_limit / PAYLOAD_BYTES_MIN * ENTRY_OVERHEAD_BYTES;
+        let entries_max = payload_limit / PAYLOAD_BYTES_MIN;
+        let uncommitted_bytes = payload_limit + entries_max * ENTRY_OVERHEAD_BYTES;
         Self {
             history: history.bytes_max as u64,
-            log: kept_bytes + uncommitted as u64,
+            log: kept_bytes + uncommitted_bytes as u64,
         }
     }
 }
@@ -105,11 +106,12 @@ mod tests {
             events_max: 10,
             bytes_max: 2_000,
         };
-        Bounds::of_config(&config, history, leader_snapshot_bytes)
+        Bounds::from_config(&config, history, leader_snapshot_bytes)
     }
 
     #[test]
     fn a_size_above_its_bound_is_found() {
+        // The log's bound is 1768 bytes: 1000 kept, 640 of uncommitted payloads, and 2 * 64 of entry overhead.
         let follower = bounds(None);
         assert_eq!(check("n1", (2_000, 1_768), &follower), Ok(()));
         assert!(check("n1", (2_001, 0), &follower).is_err());
@@ -118,6 +120,7 @@ mod tests {
 
     #[test]
     fn a_leader_keeps_more_log_for_lagging_members() {
+        // The log's bound is 5268 bytes: 4 * 1000 kept, 500 for the snapshot, and 768 of uncommitted entries.
         let leader = bounds(Some(500));
         assert_eq!(check("n1", (0, 5_268), &leader), Ok(()));
         assert!(check("n1", (0, 5_269), &leader).is_err());

@@ -1,14 +1,17 @@
 //! Disruption budgets: each eviction of a ready pod was within the pod's PodDisruptionBudget. The check replays the
-//! applied history, so no stale read can mislead it, and it includes evictions whose response was lost.
+//! applied history, so stale reads do not affect the check. The history also includes evictions whose response was
+//! lost.
 //!
-//! As in Kubernetes, an eviction relies on the controller's last count. A pod may be lost or preempted after that count,
-//! so fewer than `minAvailable` ready pods after an eviction are no violation by themselves. What is guaranteed: the
-//! controller counts at some revision since the previous change of the budget's status, and until its next count no
-//! more ready pods are evicted than it found above `minAvailable`.
+//! As in Kubernetes, an eviction relies on the disruption controller's last count of ready pods. A pod may be lost or
+//! preempted after that count. So an eviction may correctly leave fewer than `minAvailable` ready pods. The guarantee
+//! has two parts:
 //!
-//! Only the first epoch is judged. A recovery from a lost majority, or a restore, may lose the last evictions together
-//! with what they took from the budget. The pods are then back in the store, although their containers may have ended,
-//! and the same disruptions may be granted again.
+//! - The controller counts the ready pods at some revision since the previous change of the budget's status.
+//! - Until the next count, at most that number minus `minAvailable` ready pods are evicted.
+//!
+//! Only the first epoch is checked. A recovery from a lost majority, or a restore, may lose the last evictions together
+//! with their updates of the budget. The evicted pods are then back in the store, although their containers may have
+//! ended, and the same disruptions may be granted again.
 //!
 //! Only budgets in the default namespace with `matchLabels` and a number as `minAvailable` are supported.
 
@@ -23,12 +26,12 @@ use crate::history::epochs::epoch_of;
 use crate::run::scenarios::steps::is_ready;
 
 /// Coverage counter: evictions of ready pods that were compared with a budget.
-pub const JUDGED: &str = "judged: evictions within a budget";
+pub const EVICTIONS_COUNTER: &str = "judged: evictions within a budget";
 
 /// A ready pod was evicted although its budget had no disruption left.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{pod} was evicted at revision {revision}, although {budget} had no disruption left")]
-pub struct Exceeded {
+pub struct BudgetExceeded {
     /// The pod's key.
     pub pod: String,
     /// The budget's key.
@@ -37,8 +40,8 @@ pub struct Exceeded {
     pub revision: Revision,
 }
 
-/// Checks a history without gaps. Returns how many evictions were judged.
-pub fn check(history: &AppliedHistory) -> Result<u64, Exceeded> {
+/// Checks a history without gaps. Returns how many evictions were checked.
+pub fn check(history: &AppliedHistory) -> Result<u64, BudgetExceeded> {
     let mut replay = Replay::default();
     for (revision, events) in history.pod_and_budget_events() {
         if epoch_of(revision) > 0 {
@@ -46,7 +49,7 @@ pub fn check(history: &AppliedHistory) -> Result<u64, Exceeded> {
         }
         replay.apply(events)?;
     }
-    Ok(replay.judged)
+    Ok(replay.checked_evictions)
 }
 
 /// The pods and budgets at one revision.
@@ -55,16 +58,16 @@ struct Replay {
     /// The labels of the ready pods, by key.
     ready_pods: BTreeMap<Arc<str>, Value>,
     budgets: BTreeMap<Arc<str>, Budget>,
-    judged: u64,
+    checked_evictions: u64,
 }
 
 #[derive(Default)]
 struct Budget {
     object: Value,
-    /// The most ready pods that it selected at any revision since its status last changed.
+    /// The highest number of ready pods that the budget selected at any revision since its status last changed.
     ready_max: u64,
     /// How many ready pods may still be evicted.
-    allowed: u64,
+    evictions_allowed: u64,
 }
 
 impl Budget {
@@ -76,7 +79,7 @@ impl Budget {
 
 impl Replay {
     /// Applies the changes of one revision.
-    fn apply(&mut self, events: &[Event]) -> Result<(), Exceeded> {
+    fn apply(&mut self, events: &[Event]) -> Result<(), BudgetExceeded> {
         let (pod_events, budget_events): (Vec<&Event>, Vec<&Event>) = events
             .iter()
             .partition(|event| event.key.starts_with(POD_PREFIX));
@@ -85,7 +88,8 @@ impl Replay {
         }
         for event in budget_events {
             // An eviction changes the budget together with its pod; the controller changes only the budget.
-            self.on_budget(event, pod_events.is_empty());
+            let is_recount = pod_events.is_empty();
+            self.on_budget(event, is_recount);
         }
         for budget in self.budgets.values_mut() {
             let labels = self.ready_pods.values();
@@ -95,7 +99,7 @@ impl Replay {
         Ok(())
     }
 
-    fn on_pod(&mut self, event: &Event) -> Result<(), Exceeded> {
+    fn on_pod(&mut self, event: &Event) -> Result<(), BudgetExceeded> {
         let pod = current_object(event);
         if is_ready(&pod) {
             let labels = pod["metadata"]["labels"].clone();
@@ -110,16 +114,17 @@ impl Replay {
             if !budget.selects(&labels) {
                 continue;
             }
-            budget.allowed = budget.allowed.checked_sub(1).ok_or_else(|| Exceeded {
+            budget.evictions_allowed = budget.evictions_allowed.checked_sub(1).ok_or_else(|| BudgetExceeded {
                 pod: event.key.to_string(),
                 budget: key.to_string(),
                 revision: event.revision,
             })?;
-            self.judged += 1;
+            self.checked_evictions += 1;
         }
         Ok(())
     }
 
+    /// Applies a change of a budget. `is_recount` is true if the controller made the change, and false for an eviction.
     fn on_budget(&mut self, event: &Event, is_recount: bool) {
         let object = current_object(event);
         let Some(min_available) = object["spec"]["minAvailable"].as_u64() else {
@@ -129,9 +134,9 @@ impl Replay {
         let budget = self.budgets.entry(event.key.clone()).or_default();
         if object["status"] != budget.object["status"] {
             if is_recount {
-                let stated = object["status"]["disruptionsAllowed"].as_u64();
-                let justified = budget.ready_max.saturating_sub(min_available);
-                budget.allowed = justified.min(stated.unwrap_or_default());
+                let allowed_by_status = object["status"]["disruptionsAllowed"].as_u64();
+                let allowed_by_ready_pods = budget.ready_max.saturating_sub(min_available);
+                budget.evictions_allowed = allowed_by_ready_pods.min(allowed_by_status.unwrap_or_default());
             }
             budget.ready_max = 0;
         }
@@ -181,11 +186,11 @@ mod tests {
         pod(name, json!({ "type": "Ready", "status": "False" }))
     }
 
-    /// The budget, which needs two pods, with this number in its status.
-    fn budget(allowed: u64) -> Writes {
+    /// A budget with `minAvailable: 2`, whose status allows this many disruptions.
+    fn budget(evictions_allowed: u64) -> Writes {
         let object = json!({
             "spec": { "minAvailable": 2, "selector": { "matchLabels": { "app": "web" } } },
-            "status": { "disruptionsAllowed": allowed },
+            "status": { "disruptionsAllowed": evictions_allowed },
         });
         vec![(format!("{BUDGET_PREFIX}web"), object)]
     }
@@ -195,12 +200,12 @@ mod tests {
         [pod(name, condition), budget(0)].concat()
     }
 
-    /// Judges these revisions, from `first` on, after four that create the budget and three ready pods. The error is
-    /// the revision of the violation.
-    fn judge(first: Revision, later: &[Writes]) -> Result<u64, Revision> {
+    /// Checks a history in which revisions 1 to 4 create the budget and three ready pods. `later_writes` follow, and
+    /// begin at the revision `next_revision`. The error is the revision of the violation.
+    fn check_writes(next_revision: Revision, later_writes: &[Writes]) -> Result<u64, Revision> {
         let start = [budget(0), ready("a"), ready("b"), ready("c")];
         let mut history = AppliedHistory::default();
-        for (revision, writes) in (1..=4).zip(&start).chain((first..).zip(later)) {
+        for (revision, writes) in (1..=4).zip(&start).chain((next_revision..).zip(later_writes)) {
             let event = |(key, object): &(String, Value)| Event {
                 revision,
                 key: Arc::from(key.as_str()),
@@ -221,33 +226,33 @@ mod tests {
     #[test]
     fn evictions_within_the_budget_pass() {
         let replaced = [budget(1), evict("a"), ready("d"), budget(1), evict("b")];
-        assert_eq!(judge(5, &replaced), Ok(2));
-        assert_eq!(judge(5, &[lost("a"), evict("a")]), Ok(0));
+        assert_eq!(check_writes(5, &replaced), Ok(2));
+        assert_eq!(check_writes(5, &[lost("a"), evict("a")]), Ok(0));
     }
 
     #[test]
     fn a_pod_may_be_lost_after_the_count() {
-        assert_eq!(judge(5, &[budget(1), lost("a"), evict("b")]), Ok(1));
-        assert_eq!(judge(5, &[lost("a"), budget(1), evict("b")]), Ok(1));
+        assert_eq!(check_writes(5, &[budget(1), lost("a"), evict("b")]), Ok(1));
+        assert_eq!(check_writes(5, &[lost("a"), budget(1), evict("b")]), Ok(1));
     }
 
     #[test]
     fn a_disruption_that_is_used_twice_is_found() {
-        assert_eq!(judge(5, &[budget(1), evict("a"), evict("b")]), Err(7));
+        assert_eq!(check_writes(5, &[budget(1), evict("a"), evict("b")]), Err(7));
         let outdated_count = [budget(1), evict("a"), budget(1), evict("b")];
-        assert_eq!(judge(5, &outdated_count), Err(8));
+        assert_eq!(check_writes(5, &outdated_count), Err(8));
     }
 
     #[test]
     fn a_wrong_count_and_an_ignored_count_are_found() {
-        assert_eq!(judge(5, &[budget(2), evict("a"), evict("b")]), Err(7));
+        assert_eq!(check_writes(5, &[budget(2), evict("a"), evict("b")]), Err(7));
         let ignored = [budget(1), lost("a"), budget(0), evict("b")];
-        assert_eq!(judge(5, &ignored), Err(8));
+        assert_eq!(check_writes(5, &ignored), Err(8));
     }
 
     #[test]
-    fn a_later_epoch_is_not_judged() {
-        assert_eq!(judge(5, &[evict("a")]), Err(5));
-        assert_eq!(judge(first_revision(1) + 1, &[evict("a")]), Ok(0));
+    fn a_later_epoch_is_not_checked() {
+        assert_eq!(check_writes(5, &[evict("a")]), Err(5));
+        assert_eq!(check_writes(first_revision(1) + 1, &[evict("a")]), Ok(0));
     }
 }

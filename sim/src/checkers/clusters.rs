@@ -3,9 +3,11 @@
 
 use kagero::actors::raft::cluster_view::ClusterView;
 
-/// The id of the only cluster.
+/// The checker's state: the id of the first cluster that was seen.
 #[derive(Debug, Default)]
-pub struct Clusters(Option<u64>);
+pub struct Clusters {
+    first_id: Option<u64>,
+}
 
 /// A node belongs to a second cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,21 +22,21 @@ pub struct SecondCluster {
 }
 
 impl Clusters {
-    /// Checks which cluster a node belongs to.
+    /// Checks that a node belongs to the first cluster.
     pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), SecondCluster> {
         self.add(node, cluster_view.soft_state.cluster.id)
     }
 
-    fn add(&mut self, node: &str, second: u64) -> Result<(), SecondCluster> {
-        let first = *self.0.get_or_insert(second);
-        if first == second {
+    fn add(&mut self, node: &str, cluster_id: u64) -> Result<(), SecondCluster> {
+        let first = *self.first_id.get_or_insert(cluster_id);
+        if first == cluster_id {
             return Ok(());
         }
         let node = node.to_owned();
         Err(SecondCluster {
             node,
             first,
-            second,
+            second: cluster_id,
         })
     }
 }

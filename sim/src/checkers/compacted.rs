@@ -1,23 +1,23 @@
-//! A server may answer a watch with 410 Gone only if it has a valid reason to lack some changes after the requested
-//! revision. There are three valid reasons: a later epoch has begun, the replica received a snapshot, or the changes
-//! exceed the limits of the watch history (`HistoryBounds`).
+//! A server may answer a watch with 410 Gone only if it no longer has some changes after the requested revision. There
+//! are three valid reasons for that: a later epoch has begun, the replica received a snapshot, or the changes exceed
+//! the limits of the watch history (`HistoryBounds`).
 //!
 //! The response contains the `floor`: the revision after which the server has every change. One of the three reasons
 //! must explain the floor. The floor may come from another node, because a node without a replica forwards requests.
 
 use kagero::store::{HistoryBounds, Revision};
 
-use crate::history::applied::{AppliedHistory, Weight};
+use crate::history::applied::{AppliedHistory, HistorySize};
 use crate::history::epochs::{epoch_of, first_revision};
-use crate::history::{Chain, Leg};
+use crate::history::{Watch, Connection};
 
 /// A server must keep the changes as long as they fill no more than this percentage of the history's limits.
-const MARGIN_PERCENT: usize = 90;
+const MUST_KEEP_PERCENT: usize = 90;
 
 /// The server refused a watch that it could have served.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{node} answered 410 to a watch after {after:?}, with a history from {floor} on: {why}; size of the changes since: {weight:?}"
+    "{node} answered 410 to a watch after {after:?}, with a history from {floor} on: {why}; size of the changes since: {size:?}"
 )]
 pub struct WrongRefusal {
     /// The node that was asked.
@@ -29,31 +29,31 @@ pub struct WrongRefusal {
     /// Why the refusal is wrong.
     pub why: &'static str,
     /// The size of all changes after the requested revision.
-    pub weight: Weight,
+    pub size: HistorySize,
 }
 
 /// Number of correct refusals, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ValidRefusals {
     /// A later epoch had begun.
-    pub by_epoch: u64,
+    pub after_new_epoch: u64,
     /// The replica had received a snapshot.
-    pub by_snapshot: u64,
+    pub after_snapshot: u64,
     /// The history was full.
-    pub by_bounds: u64,
+    pub history_full: u64,
 }
 
 /// Checks all 410 responses. `history_bounds` are the limits that the servers use.
 pub fn check(
-    chains: &[Chain],
+    watches: &[Watch],
     applied_history: &AppliedHistory,
     history_bounds: HistoryBounds,
 ) -> Result<ValidRefusals, WrongRefusal> {
     let mut valid_refusals = ValidRefusals::default();
-    let legs = chains.iter().flat_map(|chain| &chain.legs);
-    for (leg, floor) in legs.filter_map(|leg| Some((leg, leg.gone?))) {
+    let connections = watches.iter().flat_map(|watch| &watch.connections);
+    for (connection, floor) in connections.filter_map(|connection| Some((connection, connection.compacted_up_to?))) {
         check_refusal(
-            leg,
+            connection,
             floor,
             applied_history,
             history_bounds,
@@ -63,38 +63,39 @@ pub fn check(
     Ok(valid_refusals)
 }
 
+/// Checks one 410 response, and counts it in `valid_refusals` if it is correct.
 fn check_refusal(
-    leg: &Leg,
+    connection: &Connection,
     floor: Revision,
     applied_history: &AppliedHistory,
     history_bounds: HistoryBounds,
     valid_refusals: &mut ValidRefusals,
 ) -> Result<(), WrongRefusal> {
-    let weight = applied_history.weight_since(leg.after.unwrap_or_default());
-    let refused = |why| WrongRefusal {
-        node: leg.node.clone(),
-        after: leg.after,
+    let size = applied_history.size_since(connection.after.unwrap_or_default());
+    let wrong_refusal = |why| WrongRefusal {
+        node: connection.node.clone(),
+        after: connection.after,
         floor,
         why,
-        weight,
+        size,
     };
-    let Some(after) = leg.after else {
-        return Err(refused("a watch from the current state needs no history"));
+    let Some(after) = connection.after else {
+        return Err(wrong_refusal("a watch from the current state needs no history"));
     };
     if after >= floor {
-        return Err(refused("the server had all changes that were asked for"));
+        return Err(wrong_refusal("the server had all changes that were asked for"));
     }
     let epoch_start = first_revision(epoch_of(floor));
     if floor == epoch_start && applied_history.initial_states().contains_key(&epoch_start) {
-        valid_refusals.by_epoch += 1;
+        valid_refusals.after_new_epoch += 1;
     } else if applied_history.floors().contains(&floor) {
-        valid_refusals.by_snapshot += 1;
-    } else if weight.events * 100 > history_bounds.events_max * MARGIN_PERCENT
-        || weight.bytes * 100 > history_bounds.bytes_max * MARGIN_PERCENT
+        valid_refusals.after_snapshot += 1;
+    } else if size.events * 100 > history_bounds.events_max * MUST_KEEP_PERCENT
+        || size.bytes * 100 > history_bounds.bytes_max * MUST_KEEP_PERCENT
     {
-        valid_refusals.by_bounds += 1;
+        valid_refusals.history_full += 1;
     } else {
-        return Err(refused(
+        return Err(wrong_refusal(
             "no replica's history begins there, and the history was not full",
         ));
     }
@@ -122,62 +123,63 @@ mod tests {
         applied_history
     }
 
-    fn expired_chain(after: Option<Revision>, floor: Revision) -> Vec<Chain> {
-        let leg = Leg {
+    /// A watch from the revision `after`, which the server answered with 410 Gone and this `floor`.
+    fn refused_watch(after: Option<Revision>, floor: Revision) -> Vec<Watch> {
+        let connection = Connection {
             node: "n1".to_owned(),
             after,
-            lines: Vec::new(),
-            gone: Some(floor),
+            events: Vec::new(),
+            compacted_up_to: Some(floor),
         };
-        let legs = vec![leg];
-        vec![Chain {
-            legs,
-            ..Chain::default()
+        let connections = vec![connection];
+        vec![Watch {
+            connections,
+            ..Watch::default()
         }]
     }
 
     #[test]
     fn a_410_is_valid_after_a_later_snapshot_or_epoch() {
         let verdict = |after, floor, applied_history: &AppliedHistory| {
-            check(&expired_chain(after, floor), applied_history, BOUNDS)
-                .map_err(|refused| refused.why)
+            check(&refused_watch(after, floor), applied_history, BOUNDS)
+                .map_err(|wrong_refusal| wrong_refusal.why)
         };
-        let by_snapshot = ValidRefusals {
-            by_snapshot: 1,
+        let after_snapshot = ValidRefusals {
+            after_snapshot: 1,
             ..ValidRefusals::default()
         };
-        assert_eq!(verdict(Some(2), 3, &applied_history()), Ok(by_snapshot));
-        let had_all = "the server had all changes that were asked for";
-        assert_eq!(verdict(Some(3), 3, &applied_history()), Err(had_all));
-        assert_eq!(verdict(Some(4), 3, &applied_history()), Err(had_all));
-        let not_full = "no replica's history begins there, and the history was not full";
-        assert_eq!(verdict(Some(2), 4, &applied_history()), Err(not_full));
+        assert_eq!(verdict(Some(2), 3, &applied_history()), Ok(after_snapshot));
+        let had_all_changes = "the server had all changes that were asked for";
+        assert_eq!(verdict(Some(3), 3, &applied_history()), Err(had_all_changes));
+        assert_eq!(verdict(Some(4), 3, &applied_history()), Err(had_all_changes));
+        let no_valid_reason = "no replica's history begins there, and the history was not full";
+        assert_eq!(verdict(Some(2), 4, &applied_history()), Err(no_valid_reason));
         let needs_no_history = "a watch from the current state needs no history";
         assert_eq!(verdict(None, 3, &applied_history()), Err(needs_no_history));
         assert_eq!(
             verdict(Some(4), EPOCH_1_START, &applied_history()),
-            Err(not_full)
+            Err(no_valid_reason)
         );
         let mut with_epoch = applied_history();
         assert_eq!(
             with_epoch.add_initial_state("n1", EPOCH_1_START, initial_state(&[])),
             Ok(true)
         );
-        let by_epoch = ValidRefusals {
-            by_epoch: 1,
+        let after_new_epoch = ValidRefusals {
+            after_new_epoch: 1,
             ..ValidRefusals::default()
         };
-        assert_eq!(verdict(Some(4), EPOCH_1_START, &with_epoch), Ok(by_epoch));
+        assert_eq!(verdict(Some(4), EPOCH_1_START, &with_epoch), Ok(after_new_epoch));
         assert_eq!(
             verdict(Some(4), EPOCH_1_START + 1, &with_epoch),
-            Err(not_full)
+            Err(no_valid_reason)
         );
     }
 
     #[test]
     fn a_410_is_valid_when_the_history_is_full() {
-        let bytes = BOUNDS.bytes_max * MARGIN_PERCENT / 100;
-        // Each object contains the text `mark` twice: in a label and in its data.
+        let bytes = BOUNDS.bytes_max * MUST_KEEP_PERCENT / 100;
+        // Each object contains the text `mark` twice: in a label and in its data. So two such objects exceed `bytes`.
         let mark = "x".repeat(bytes / 4);
         let mark = mark.as_str();
         let applied_history = history_with_changes(&[
@@ -186,16 +188,16 @@ mod tests {
             (4, "a", Some((3, mark)), Some("small")),
             (5, "a", Some((4, "small")), None),
         ]);
-        let by_bounds = ValidRefusals {
-            by_bounds: 1,
+        let history_full = ValidRefusals {
+            history_full: 1,
             ..ValidRefusals::default()
         };
         assert_eq!(
-            check(&expired_chain(Some(2), 3), &applied_history, BOUNDS),
-            Ok(by_bounds)
+            check(&refused_watch(Some(2), 3), &applied_history, BOUNDS),
+            Ok(history_full)
         );
         assert!(
-            check(&expired_chain(Some(3), 4), &applied_history, BOUNDS).is_err(),
+            check(&refused_watch(Some(3), 4), &applied_history, BOUNDS).is_err(),
             "half as many bytes should not fill the history"
         );
     }

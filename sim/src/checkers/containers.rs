@@ -6,56 +6,57 @@ use kagero::actors::raft::cluster_view::ClusterView;
 use kagero::store::View;
 use serde_json::Value;
 
-use crate::world::machine::Stop;
+use crate::world::machine::ContainerStop;
 
 /// A running container was stopped without a reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{machine} ended container {container} of pod {pod}, {why}")]
-pub struct Killed {
+pub struct UnjustifiedStop {
     /// The machine.
     pub machine: String,
     /// The container's id.
     pub container: String,
-    /// Its pod's name.
+    /// The name of the container's pod.
     pub pod: String,
     /// Why the container should have kept running.
     pub why: &'static str,
 }
 
-/// Checks a stopped container; `may_stop` says whether a fault or a client may end containers on this machine.
+/// Checks a stopped container; `may_stop` is true if a fault or a client's action gives this machine a reason to stop
+/// containers. `views` are the states that the nodes have published.
 pub fn check(
     machine: &str,
-    stop: &Stop,
+    stop: &ContainerStop,
     may_stop: bool,
     views: &BTreeMap<String, ClusterView>,
-) -> Result<(), Killed> {
-    let killed = |why| Killed {
+) -> Result<(), UnjustifiedStop> {
+    let unjustified = |why| UnjustifiedStop {
         machine: machine.to_owned(),
         container: stop.container.clone(),
         pod: stop.pod.name.clone(),
         why,
     };
     if !may_stop {
-        return Err(killed("although that machine had no fault"));
+        return Err(unjustified("although that machine had no fault"));
     }
     if is_wanted_by_leader(stop, views) {
-        return Err(killed("which the leader still wants"));
+        return Err(unjustified("which the leader still wants"));
     }
     Ok(())
 }
 
 /// Whether the container's pod should still run, according to the leader of the newest term. False if that term has no
 /// leader, because a deposed or paused leader of an earlier term may not know what its successor decided.
-pub fn is_wanted_by_leader(stop: &Stop, views: &BTreeMap<String, ClusterView>) -> bool {
-    let leader_term = |view: &ClusterView| (view.soft_state.cluster.epoch, view.soft_state.term);
-    let newest = views.values().map(leader_term).max();
-    let mut leading = views.values().filter(|view| view.soft_state.leads);
-    let leader = leading.find(|view| Some(leader_term(view)) == newest);
+pub fn is_wanted_by_leader(stop: &ContainerStop, views: &BTreeMap<String, ClusterView>) -> bool {
+    let epoch_and_term = |view: &ClusterView| (view.soft_state.cluster.epoch, view.soft_state.term);
+    let newest_term = views.values().map(epoch_and_term).max();
+    let mut leaders = views.values().filter(|view| view.soft_state.leads);
+    let leader = leaders.find(|view| Some(epoch_and_term(view)) == newest_term);
     leader.is_some_and(|leader| is_wanted(&leader.view, stop))
 }
 
-/// Whether the pod still exists and is not being deleted.
-fn is_wanted(view: &View, stop: &Stop) -> bool {
+/// Whether the container's pod still exists, is not being deleted, and has not ended.
+fn is_wanted(view: &View, stop: &ContainerStop) -> bool {
     let key = format!("pods/{}/{}", stop.pod.namespace, stop.pod.name);
     let Some(record) = view.get(&key) else {
         return false;
@@ -73,13 +74,15 @@ fn is_wanted(view: &View, stop: &Stop) -> bool {
 #[cfg(test)]
 mod tests {
     use kagero::agent::PodRef;
+    use kagero::raft::Role;
     use serde_json::json;
 
     use super::super::fixtures::{cluster_view, store};
     use super::*;
 
-    fn stop(uid: &str) -> Stop {
-        Stop {
+    /// A stopped container of the pod `web` that has this UID.
+    fn stop(uid: &str) -> ContainerStop {
+        ContainerStop {
             container: "c1".to_owned(),
             pod: PodRef {
                 namespace: "default".to_owned(),
@@ -87,56 +90,58 @@ mod tests {
                 uid: uid.to_owned(),
                 unique: false,
             },
-            started: std::time::Duration::ZERO,
+            started_at: std::time::Duration::ZERO,
         }
     }
 
-    /// The published states of two nodes. n1 is the current leader, and has a pod with this phase and deletion time.
-    fn views_with_pod(phase: &str, deletion: Value) -> BTreeMap<String, ClusterView> {
+    /// The published states of two nodes. n2 leads the old term 6. n1 leads the current term 7, and has a pod with this
+    /// phase and deletion time.
+    fn views_with_pod(phase: &str, deletion_timestamp: Value) -> BTreeMap<String, ClusterView> {
         let pod = json!({
-            "metadata": { "uid": "1", "deletionTimestamp": deletion },
+            "metadata": { "uid": "1", "deletionTimestamp": deletion_timestamp },
             "status": { "phase": phase },
         });
         let store_with_pod = store(&[("pods/default/web", &pod.to_string())]);
-        let stale = store(&[]);
+        let empty_store = store(&[]);
         // A leader of an earlier term, whose store does not have the pod, must not matter.
         BTreeMap::from([
-            ("n1".to_owned(), cluster_view(1, (7, true), &store_with_pod)),
-            ("n2".to_owned(), cluster_view(2, (6, true), &stale)),
+            ("n1".to_owned(), cluster_view(1, 7, Role::Leader, &store_with_pod)),
+            ("n2".to_owned(), cluster_view(2, 6, Role::Leader, &empty_store)),
         ])
     }
 
+    /// Why the stop is a violation; empty if the stop is allowed.
     fn violation_reason(
-        stop: &Stop,
+        stop: &ContainerStop,
         may_stop: bool,
         views: &BTreeMap<String, ClusterView>,
     ) -> &'static str {
-        check("n3", stop, may_stop, views).map_or_else(|killed| killed.why, |()| "")
+        check("n3", stop, may_stop, views).map_or_else(|unjustified| unjustified.why, |()| "")
     }
 
     #[test]
     fn a_stop_is_a_violation_if_the_pod_is_wanted_or_the_machine_had_no_fault() {
-        let wanted = views_with_pod("Running", Value::Null);
+        let views_with_running_pod = views_with_pod("Running", Value::Null);
         let no_fault = "although that machine had no fault";
-        assert_eq!(violation_reason(&stop("1"), false, &wanted), no_fault);
+        assert_eq!(violation_reason(&stop("1"), false, &views_with_running_pod), no_fault);
         assert_eq!(
-            violation_reason(&stop("1"), true, &wanted),
+            violation_reason(&stop("1"), true, &views_with_running_pod),
             "which the leader still wants"
         );
         assert_eq!(
-            violation_reason(&stop("2"), true, &wanted),
+            violation_reason(&stop("2"), true, &views_with_running_pod),
             "",
             "a container of an earlier pod may stop"
         );
-        assert_eq!(violation_reason(&stop("2"), false, &wanted), no_fault);
+        assert_eq!(violation_reason(&stop("2"), false, &views_with_running_pod), no_fault);
     }
 
     #[test]
     fn a_leader_of_an_earlier_term_does_not_count() {
-        let mut wanted = views_with_pod("Running", Value::Null);
-        let follower = cluster_view(3, (8, false), &store(&[]));
-        wanted.insert("n3".to_owned(), follower);
-        assert_eq!(violation_reason(&stop("1"), true, &wanted), "");
+        let mut views_with_running_pod = views_with_pod("Running", Value::Null);
+        let follower = cluster_view(3, 8, Role::Follower, &store(&[]));
+        views_with_running_pod.insert("n3".to_owned(), follower);
+        assert_eq!(violation_reason(&stop("1"), true, &views_with_running_pod), "");
     }
 
     #[test]

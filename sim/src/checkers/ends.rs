@@ -1,5 +1,5 @@
-//! Checks why processes exit by themselves. Without this check, the supervisor's restart would hide an unjustified
-//! exit.
+//! Checks why processes exit by themselves. Without this check, an unjustified exit would not be noticed, because the
+//! supervisor restarts the process.
 //!
 //! A process may exit in three cases: its epoch can never elect a leader; the cluster continued in a later epoch
 //! without the process; or the process promised during a recovery to leave its epoch. (An epoch is the period between
@@ -14,7 +14,7 @@ use kagero::raft::PeerId;
 
 /// Which epochs had a leader, and the epoch of each process.
 #[derive(Debug, Default)]
-pub struct Ends {
+pub struct ExitChecker {
     /// Epochs that had a leader.
     epochs_with_leader: BTreeSet<u64>,
     /// The epoch of each process's replica. For a process without a replica, the newest epoch at the time when the
@@ -22,28 +22,28 @@ pub struct Ends {
     epoch_by_process: BTreeMap<PeerId, u64>,
 }
 
-/// Why a process ended itself.
+/// Why a process exited by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
-    /// The first voters of its cluster died before there was a leader (`joiner/bootstrap.rs`).
+pub enum ExitReason {
+    /// The first voters of the process's cluster died before there was a leader (`joiner/bootstrap.rs`).
     NeverHadLeader,
     /// The process promised to join a later epoch, but a different epoch began, or its old epoch continues
     /// (`joiner.rs`).
     PromiseObsolete,
-    /// A later process took its node's name (`admission.rs`).
+    /// A later process took over the node name of this process (`admission.rs`).
     Superseded,
 }
 
 /// For each reason, a phrase from the message that the process prints when it exits.
-const REASONS: [(&str, Reason); 3] = [
-    ("died before it had a leader", Reason::NeverHadLeader),
-    ("a later epoch than", Reason::PromiseObsolete),
-    ("this one is superseded", Reason::Superseded),
+const REASONS: [(&str, ExitReason); 3] = [
+    ("died before it had a leader", ExitReason::NeverHadLeader),
+    ("a later epoch than", ExitReason::PromiseObsolete),
+    ("this one is superseded", ExitReason::Superseded),
 ];
 
-impl Reason {
-    /// Finds the reason in the product's message.
-    pub fn of(message: &str) -> Option<Self> {
+impl ExitReason {
+    /// Finds the reason in the message that the process printed.
+    pub fn from_message(message: &str) -> Option<Self> {
         let matching = REASONS.iter().find(|(phrase, _)| message.contains(phrase));
         matching.map(|(_, reason)| *reason)
     }
@@ -72,7 +72,7 @@ pub struct UnjustifiedExit {
     pub reason: String,
 }
 
-impl Ends {
+impl ExitChecker {
     /// Records a node's epoch, and whether it leads.
     pub fn observe(&mut self, cluster_view: &ClusterView) {
         let soft_state = &cluster_view.soft_state;
@@ -96,25 +96,25 @@ impl Ends {
         self.epochs_with_leader.last().copied()
     }
 
-    /// Checks a process that ended itself.
-    pub fn check(&self, node: &str, id: PeerId, reason: &str) -> Result<Reason, UnjustifiedExit> {
+    /// Checks a process that exited by itself with this message.
+    pub fn check(&self, node: &str, id: PeerId, message: &str) -> Result<ExitReason, UnjustifiedExit> {
         let epoch = self.epoch_by_process.get(&id).copied().unwrap_or_default();
         let unjustified = |why| UnjustifiedExit {
             node: node.to_owned(),
             epoch,
             why,
-            reason: reason.to_owned(),
+            reason: message.to_owned(),
         };
         let parsed_reason =
-            Reason::of(reason).ok_or_else(|| unjustified("for an unknown reason"))?;
+            ExitReason::from_message(message).ok_or_else(|| unjustified("for an unknown reason"))?;
         match parsed_reason {
-            Reason::NeverHadLeader if self.epochs_with_leader.contains(&epoch) => {
+            ExitReason::NeverHadLeader if self.epochs_with_leader.contains(&epoch) => {
                 Err(unjustified("which had a leader, contrary to the reason"))
             }
-            Reason::PromiseObsolete if self.newest_epoch() < Some(epoch) => Err(unjustified(
+            ExitReason::PromiseObsolete if self.newest_epoch() < Some(epoch) => Err(unjustified(
                 "but neither that epoch nor a later epoch had a leader",
             )),
-            Reason::Superseded if self.newest_epoch() <= Some(epoch) => {
+            ExitReason::Superseded if self.newest_epoch() <= Some(epoch) => {
                 Err(unjustified("but no later epoch had a leader"))
             }
             parsed_reason => Ok(parsed_reason),
@@ -128,50 +128,50 @@ mod tests {
 
     const SUPERSEDED: &str = "node name \"n1\" was taken over: this one is superseded";
     const NEVER_HAD_LEADER: &str = "its first voters died before it had a leader";
-    const ONE: PeerId = PeerId(1);
-    const OTHER: PeerId = PeerId(2);
+    const PROCESS_1: PeerId = PeerId(1);
+    const PROCESS_2: PeerId = PeerId(2);
 
     #[test]
     fn an_exit_from_a_running_cluster_is_a_violation() {
-        let mut ends = Ends::default();
-        ends.add(ONE, 0, false);
+        let mut checker = ExitChecker::default();
+        checker.add(PROCESS_1, 0, false);
         assert_eq!(
-            ends.check("n1", ONE, NEVER_HAD_LEADER),
-            Ok(Reason::NeverHadLeader)
+            checker.check("n1", PROCESS_1, NEVER_HAD_LEADER),
+            Ok(ExitReason::NeverHadLeader)
         );
-        ends.add(ONE, 0, true);
-        for reason in ["bored", NEVER_HAD_LEADER, SUPERSEDED] {
-            assert!(ends.check("n1", ONE, reason).is_err(), "{reason}");
+        checker.add(PROCESS_1, 0, true);
+        for message in ["an unknown message", NEVER_HAD_LEADER, SUPERSEDED] {
+            assert!(checker.check("n1", PROCESS_1, message).is_err(), "{message}");
         }
     }
 
     #[test]
     fn an_exit_is_checked_against_the_epoch_of_its_process() {
-        let mut ends = Ends::default();
-        ends.add(ONE, 0, true);
-        ends.observe_process(OTHER);
-        ends.add(PeerId(3), 1, false);
+        let mut checker = ExitChecker::default();
+        checker.add(PROCESS_1, 0, true);
+        checker.observe_process(PROCESS_2);
+        checker.add(PeerId(3), 1, false);
         assert!(
-            ends.check("n1", ONE, SUPERSEDED).is_err(),
+            checker.check("n1", PROCESS_1, SUPERSEDED).is_err(),
             "epoch 1 had no leader yet"
         );
-        ends.add(PeerId(3), 1, true);
-        assert_eq!(ends.check("n1", ONE, SUPERSEDED), Ok(Reason::Superseded));
-        assert_eq!(ends.check("n2", OTHER, SUPERSEDED), Ok(Reason::Superseded));
+        checker.add(PeerId(3), 1, true);
+        assert_eq!(checker.check("n1", PROCESS_1, SUPERSEDED), Ok(ExitReason::Superseded));
+        assert_eq!(checker.check("n2", PROCESS_2, SUPERSEDED), Ok(ExitReason::Superseded));
         assert!(
-            ends.check("n1", ONE, NEVER_HAD_LEADER).is_err(),
+            checker.check("n1", PROCESS_1, NEVER_HAD_LEADER).is_err(),
             "epoch 0 had a leader"
         );
-        ends.add(ONE, 1, false);
+        checker.add(PROCESS_1, 1, false);
         assert!(
-            ends.check("n1", ONE, SUPERSEDED).is_err(),
+            checker.check("n1", PROCESS_1, SUPERSEDED).is_err(),
             "the process belongs to the newest epoch"
         );
-        ends.observe_process(PeerId(4));
-        assert!(ends.check("n4", PeerId(4), SUPERSEDED).is_err());
-        ends.observe_process(OTHER);
+        checker.observe_process(PeerId(4));
+        assert!(checker.check("n4", PeerId(4), SUPERSEDED).is_err());
+        checker.observe_process(PROCESS_2);
         assert!(
-            ends.check("n2", OTHER, SUPERSEDED).is_ok(),
+            checker.check("n2", PROCESS_2, SUPERSEDED).is_ok(),
             "a process should keep its first epoch"
         );
     }

@@ -13,11 +13,12 @@ use kagero::store::{
 };
 use serde_json::json;
 
-use crate::clients::contenders::{MARK, POOL};
-use crate::history::applied::{AppliedHistory, Content, InitialState, State, WATCHED_PREFIX};
+use crate::clients::contenders::{MARK_KEY, POOL_LABEL};
+use crate::history::applied::{AppliedHistory, Content, InitialState, ObjectState, WATCHED_PREFIX};
 use crate::history::{Answer, Moment, Operation, Request};
 
-/// One change: its revision, the object's name, the old mark with its revision, and the new mark.
+/// One change: (revision, object name, previous revision and mark, new mark). The previous state is `None` for a
+/// creation, and the new mark is `None` for a deletion.
 pub(super) type TestChange<'a> = (
     Revision,
     &'a str,
@@ -29,8 +30,8 @@ pub(super) type TestChange<'a> = (
 pub(super) fn content(mark: &str) -> Content {
     let pair = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     Content {
-        labels: BTreeMap::from([pair(POOL), pair(("side", mark))]),
-        data: BTreeMap::from([pair((MARK, mark))]),
+        labels: BTreeMap::from([pair(POOL_LABEL), pair(("side", mark))]),
+        data: BTreeMap::from([pair((MARK_KEY, mark))]),
     }
 }
 
@@ -52,7 +53,7 @@ pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory
     let event = |(revision, name, previous, current): &TestChange<'_>| Event {
         revision: *revision,
         key: Arc::from(format!("{WATCHED_PREFIX}{name}")),
-        previous: previous.map(|(since, mark)| record(since, mark)),
+        previous: previous.map(|(previous_revision, mark)| record(previous_revision, mark)),
         current: current.map(|mark| record(*revision, mark)),
     };
     for changes in changes.chunk_by(|one, next| one.0 == next.0) {
@@ -67,7 +68,7 @@ pub(super) fn history_with_changes(changes: &[TestChange<'_>]) -> AppliedHistory
 /// The initial state of an epoch. Each object is given as (name, revision of its last change, mark).
 pub(super) fn initial_state(objects: &[(&str, Revision, &str)]) -> InitialState {
     let object = |(name, revision, mark): &(&str, Revision, &str)| {
-        let state = State {
+        let state = ObjectState {
             revision: *revision,
             content: Rc::new(content(mark)),
         };
@@ -76,7 +77,8 @@ pub(super) fn initial_state(objects: &[(&str, Revision, &str)]) -> InitialState 
     objects.iter().map(object).collect()
 }
 
-/// A request with its answer.
+/// A request for the object `name`, with its answer. The request was sent at the moment `called`, and answered at the
+/// moment `returned`.
 pub(super) fn operation(
     name: &str,
     called: Moment,
@@ -95,7 +97,7 @@ pub(super) fn operation(
     }
 }
 
-/// A store in which these objects were written, one per revision.
+/// A store in which these (key, value) pairs were written, one per revision.
 pub(super) fn store(objects: &[(&str, &str)]) -> Store {
     let mut store = Store::new();
     for (sequence, (key, value)) in (1..).zip(objects) {
@@ -119,16 +121,16 @@ pub(super) fn store(objects: &[(&str, &str)]) -> Store {
     store
 }
 
-/// The published state of a node with this store and term; `leads` is true for the leader.
-pub(super) fn cluster_view(id: u64, (term, leads): (Term, bool), store: &Store) -> ClusterView {
+/// The published state of a node with this Raft id, term, role and store.
+pub(super) fn cluster_view(id: u64, term: Term, role: Role, store: &Store) -> ClusterView {
     let soft_state = SoftState {
         cluster: ClusterId { id: 7, epoch: 0 },
         id: PeerId(id),
-        role: if leads { Role::Leader } else { Role::Follower },
+        role,
         term,
         leader: None,
         configuration: Arc::default(),
-        leads,
+        leads: role == Role::Leader,
     };
     let view = store.view();
     ClusterView { view, soft_state }

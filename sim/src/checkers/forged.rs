@@ -3,17 +3,18 @@
 
 use kagero::store::View;
 
-use crate::world::edges::FORGED;
+use crate::world::edges::FORGED_REASON;
 
-/// The leader stored data that a worker forged.
+/// The leader stored data that a worker forged. The field is the key of the object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} contains data that a worker forged for another node's pod")]
 pub struct ForgeryStored(String);
 
-/// Checks the objects that have changed between two states.
+/// Checks the objects that have changed between two states. Every forged message contains the text of the constant
+/// `FORGED_REASON`.
 pub fn check(before: &View, after: &View) -> Result<(), ForgeryStored> {
     for (key, record) in after.changes_since(before) {
-        if record.is_some_and(|record| String::from_utf8_lossy(&record.value).contains(FORGED)) {
+        if record.is_some_and(|record| String::from_utf8_lossy(&record.value).contains(FORGED_REASON)) {
             return Err(ForgeryStored(key.to_owned()));
         }
     }
@@ -30,7 +31,7 @@ mod tests {
     fn a_forged_status_is_found() {
         let mut store = Store::new();
         let empty = store.view();
-        let mut put = |sequence, reason: &str| {
+        let mut put_and_check = |sequence, reason: &str| {
             let key = "pods/default/web".to_owned();
             let value = format!(r#"{{"status":{{"reason":"{reason}"}}}}"#).into();
             store.apply(&Command {
@@ -46,9 +47,9 @@ mod tests {
             });
             check(&empty, &store.view())
         };
-        assert_eq!(put(1, "Evicted"), Ok(()));
+        assert_eq!(put_and_check(1, "Evicted"), Ok(()));
         assert_eq!(
-            put(2, FORGED),
+            put_and_check(2, FORGED_REASON),
             Err(ForgeryStored("pods/default/web".to_owned()))
         );
     }

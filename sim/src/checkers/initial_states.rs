@@ -7,9 +7,9 @@
 //! After **a recovery**, the store must have the state that results from the winner's log. The winner is the survivor
 //! whose log was chosen. That log has up to three parts:
 //!
-//! 1. Every change that a replica was seen applying, up to the record's last entry. (A log whose last term is at least
-//!    a change's term contains that change.)
-//! 2. Changes that other nodes committed, in order, although the winner did not know that yet.
+//! 1. Every change that a replica was seen applying, up to the record's last entry. (The log contains such a change if
+//!    the log's last term is at least the term of the change.)
+//! 2. Changes that other nodes committed, in order, although the winner did not know yet that they were committed.
 //! 3. Changes that were never committed and take effect now. If such a change writes one of the clients' objects, a
 //!    client must have requested that content. For other keys the history has no requests, so the checker only limits
 //!    the number of changes to the number of log entries.
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use kagero::actors::protocol::messages::RecoveryRecord;
 use kagero::store::Revision;
 
-use crate::clients::contenders::MARK;
+use crate::clients::contenders::MARK_KEY;
 use crate::history::applied::{AppliedHistory, Content, WATCHED_PREFIX};
 use crate::history::epochs::{
     EpochStart, Fingerprint, Origin, StoreFingerprints, epoch_of, first_revision,
@@ -46,8 +46,8 @@ pub struct WrongInitialState {
 pub struct Base {
     /// All changes up to this revision are certainly included.
     pub revision: Revision,
-    /// The maximum number of log entries that may follow `revision`.
-    pub tail: u64,
+    /// The maximum number of log entries that may follow `revision`. These entries are the tail of the log.
+    pub tail_entries: u64,
 }
 
 /// How an epoch began.
@@ -61,7 +61,7 @@ pub enum StartKind {
     RecoveredWithUncommitted,
 }
 
-/// Checks the initial state of all later epochs; returns how each began.
+/// Checks the initial state of each epoch after the first; returns how each began.
 pub fn check(
     applied_history: &AppliedHistory,
     operations: &[Operation],
@@ -73,7 +73,7 @@ pub fn check(
             operations,
             epoch: epoch_of(*epoch_start),
             beginning,
-            base: base(applied_history, *epoch_start, beginning)?,
+            base: find_base(applied_history, *epoch_start, beginning)?,
         };
         checker.check()
     });
@@ -85,46 +85,49 @@ pub fn last_kept_revision(
     applied_history: &AppliedHistory,
 ) -> Option<Result<Revision, WrongInitialState>> {
     let (epoch_start, beginning) = applied_history.beginnings().last_key_value()?;
-    Some(base(applied_history, *epoch_start, beginning).map(|base| base.revision))
+    Some(find_base(applied_history, *epoch_start, beginning).map(|base| base.revision))
 }
 
-fn base(
+/// Finds the state from which an epoch must continue, according to the epoch's restore or recovery record.
+fn find_base(
     applied_history: &AppliedHistory,
     epoch_start: Revision,
     beginning: &EpochStart,
 ) -> Result<Base, WrongInitialState> {
-    let wrong = |why| WrongInitialState {
+    let violation = |why| WrongInitialState {
         epoch: epoch_of(epoch_start),
         why,
         key: String::new(),
         base: None,
     };
-    let (base, from) = match beginning.origins.as_slice() {
+    let (base, from_epoch) = match beginning.origins.as_slice() {
         [Origin::Restore(record)] => {
-            let (revision, tail) = (record.revision, 0);
-            (Base { revision, tail }, record.from_epoch)
+            let (revision, tail_entries) = (record.revision, 0);
+            (Base { revision, tail_entries }, record.from_epoch)
         }
         [Origin::Recovery(record)] => {
             let committed = beginning.committed;
             let committed =
-                committed.ok_or_else(|| wrong("its record does not say what was committed"))?;
-            let from = record.from_epoch;
-            if committed < applied_history.newest_revision(from, winner(record)) {
-                return Err(wrong("its winner had applied more than the record says"));
+                committed.ok_or_else(|| violation("its record does not say what was committed"))?;
+            let from_epoch = record.from_epoch;
+            if committed < applied_history.newest_revision(from_epoch, winner_incarnation(record)) {
+                return Err(violation("its winner had applied more than the record says"));
             }
-            (recovery_base(applied_history, record, committed), from)
+            (recovery_base(applied_history, record, committed), from_epoch)
         }
-        _ => return Err(wrong("it must have exactly one record")),
+        _ => return Err(violation("it must have exactly one record")),
     };
-    if base.revision >= epoch_start || epoch_of(base.revision) != from {
-        return Err(wrong(
+    if base.revision >= epoch_start || epoch_of(base.revision) != from_epoch {
+        return Err(violation(
             "its record's revision does not belong to the previous epoch",
         ));
     }
     Ok(base)
 }
 
-fn winner(record: &RecoveryRecord) -> &str {
+/// The incarnation of the survivor whose log was chosen; empty if the record has no such survivor. (For a survivor,
+/// the field `dead` is empty.)
+fn winner_incarnation(record: &RecoveryRecord) -> &str {
     let mut members = record.members.iter();
     let found = members.find(|member| member.name == record.winner && member.dead.is_empty());
     found.map_or("", |winner| winner.incarnation.as_str())
@@ -135,20 +138,21 @@ fn recovery_base(
     record: &RecoveryRecord,
     committed: Revision,
 ) -> Base {
-    let (from, last) = (record.from_epoch, record.last_index);
-    let reached = applied_history.last_applied(from, record.last_term, last);
-    let (index, revision) = reached.unwrap_or((0, first_revision(from)));
+    let (from_epoch, last_index) = (record.from_epoch, record.last_index);
+    let last_applied_entry = applied_history.last_applied(from_epoch, record.last_term, last_index);
+    let (index, revision) = last_applied_entry.unwrap_or((0, first_revision(from_epoch)));
     let survivors = record
         .members
         .iter()
         .filter(|member| member.dead.is_empty());
     // If there was only one survivor, its commit index is the highest known. With several survivors, the winner's
     // commit index may be lower than another survivor's.
-    let lone_commit_index = (survivors.count() == 1).then_some(record.commit_index);
-    let tail = last.saturating_sub(index.max(lone_commit_index.unwrap_or_default()));
+    let has_one_survivor = survivors.count() == 1;
+    let known_commit_index = has_one_survivor.then_some(record.commit_index);
+    let tail_entries = last_index.saturating_sub(index.max(known_commit_index.unwrap_or_default()));
     Base {
         revision: committed.max(revision),
-        tail,
+        tail_entries,
     }
 }
 
@@ -161,7 +165,7 @@ struct EpochChecker<'a> {
 }
 
 impl EpochChecker<'_> {
-    fn wrong(&self, why: &'static str, key: &str) -> WrongInitialState {
+    fn violation(&self, why: &'static str, key: &str) -> WrongInitialState {
         WrongInitialState {
             epoch: self.epoch,
             why,
@@ -171,17 +175,17 @@ impl EpochChecker<'_> {
     }
 
     fn check(&self) -> Result<StartKind, WrongInitialState> {
-        let Base { revision, tail } = self.base;
+        let Base { revision, tail_entries } = self.base;
         let epoch_start = first_revision(self.epoch);
         for (key, fingerprint) in &self.beginning.store {
-            if fingerprint.changed == epoch_start && !is_written_at_epoch_start(key, self.epoch) {
-                return Err(self.wrong("this key must not change when an epoch begins", key));
+            if fingerprint.mod_revision == epoch_start && !is_written_at_epoch_start(key, self.epoch) {
+                return Err(self.violation("this key must not change when an epoch begins", key));
             }
         }
         let mut expected = self.applied_history.store_at(revision);
         let mut verdict = None;
-        // The rest of the log may begin with entries that other nodes committed, so try each revision in the tail.
-        for up_to in revision..=revision + tail {
+        // The tail of the log may begin with entries that other nodes committed, so try each revision in the tail.
+        for up_to in revision..=revision + tail_entries {
             if up_to > revision && !self.applied_history.advance(&mut expected, up_to) {
                 break;
             }
@@ -191,8 +195,8 @@ impl EpochChecker<'_> {
                 }
                 Ok(()) if self.equals_exactly(&expected) => return Ok(StartKind::Recovered),
                 Ok(()) => verdict = Some(Ok(StartKind::RecoveredWithUncommitted)),
-                Err(wrong) => {
-                    verdict.get_or_insert(Err(wrong));
+                Err(violation) => {
+                    verdict.get_or_insert(Err(violation));
                 }
             }
         }
@@ -204,7 +208,7 @@ impl EpochChecker<'_> {
         let epoch_start = first_revision(self.epoch);
         let store = self.beginning.store.iter();
         let store = store.map(|(key, fingerprint)| (&**key, fingerprint));
-        store.filter(move |(_, fingerprint)| fingerprint.changed != epoch_start)
+        store.filter(move |(_, fingerprint)| fingerprint.mod_revision != epoch_start)
     }
 
     /// Whether the epoch began with exactly this state.
@@ -222,35 +226,35 @@ impl EpochChecker<'_> {
         expected: &StoreFingerprints,
         up_to: Revision,
     ) -> Result<(), WrongInitialState> {
-        let last = self.base.revision + self.base.tail;
+        let last_possible_revision = self.base.revision + self.base.tail_entries;
         let mut uncommitted_revisions = BTreeSet::new();
         for (key, fingerprint) in self.inherited_keys() {
             if expected.get(key) == Some(fingerprint) {
                 continue;
             }
-            if fingerprint.changed > last {
-                return Err(self.wrong("this key is newer than the log", key));
+            if fingerprint.mod_revision > last_possible_revision {
+                return Err(self.violation("this key is newer than the log", key));
             }
-            if fingerprint.changed <= up_to {
+            if fingerprint.mod_revision <= up_to {
                 let why = if expected.contains_key(key) {
                     "this key has a wrong value"
                 } else {
                     "this key did not exist"
                 };
-                return Err(self.wrong(why, key));
+                return Err(self.violation(why, key));
             }
-            if !self.may_be_written(key, up_to) {
-                return Err(self.wrong("no client asked for this write", key));
+            if !self.was_write_requested(key, up_to) {
+                return Err(self.violation("no client asked for this write", key));
             }
-            uncommitted_revisions.insert(fingerprint.changed);
+            uncommitted_revisions.insert(fingerprint.mod_revision);
         }
-        let mut entries_left = last - up_to - uncommitted_revisions.len() as u64;
+        let mut entries_left = last_possible_revision - up_to - uncommitted_revisions.len() as u64;
         for key in expected.keys() {
             if self.beginning.store.contains_key(key) {
                 continue;
             }
-            if entries_left == 0 || !self.may_be_deleted(key, up_to) {
-                return Err(self.wrong("this key is lost", key));
+            if entries_left == 0 || !self.was_deletion_requested(key, up_to) {
+                return Err(self.violation("this key is lost", key));
             }
             entries_left -= 1;
         }
@@ -263,23 +267,25 @@ impl EpochChecker<'_> {
         operations.filter(move |operation| operation.name == name || operation.name.is_empty())
     }
 
-    fn may_be_written(&self, key: &str, up_to: Revision) -> bool {
+    /// Whether a client's request explains the content with which this key began the epoch. Always true for keys that
+    /// are not the clients' objects.
+    fn was_write_requested(&self, key: &str, up_to: Revision) -> bool {
         let Some(name) = key.strip_prefix(WATCHED_PREFIX) else {
             return true;
         };
         let Some(state) = self.beginning.watched.get(name) else {
             return false;
         };
-        // `clients/writers.rs` writes these objects. The name of each object ends with the object's value.
+        // `clients/writers.rs` writes these objects. The name of each object ends with the number in the object's data.
         if name.starts_with("ack-") {
             let number = name.rsplit('-').next();
             return state.content.data.get("number").map(String::as_str) == number;
         }
-        let mut bases: Vec<Content> = Vec::new();
-        if let Some(previous) = self.applied_history.at(up_to).get(name) {
-            bases.push((*previous.content).clone());
+        let mut unpatched_contents: Vec<Content> = Vec::new();
+        if let Some(previous) = self.applied_history.objects_at(up_to).get(name) {
+            unpatched_contents.push((*previous.content).clone());
         }
-        bases.extend(
+        unpatched_contents.extend(
             self.requests_for(name)
                 .filter_map(|operation| match &operation.request {
                     Request::Create { content } | Request::Update { content, .. } => {
@@ -288,34 +294,34 @@ impl EpochChecker<'_> {
                     _ => None,
                 }),
         );
-        bases
+        unpatched_contents
             .iter()
-            .any(|base| self.can_be_patched_into(name, base, &state.content))
+            .any(|original| self.can_be_patched_into(name, original, &state.content))
     }
 
-    /// Whether some of the clients' patches turn `base` into `content`.
-    fn can_be_patched_into(&self, name: &str, base: &Content, content: &Content) -> bool {
-        let patched = |key: &String, value: &String| {
+    /// Whether some of the clients' patches turn `original` into `content`.
+    fn can_be_patched_into(&self, name: &str, original: &Content, content: &Content) -> bool {
+        let was_patched = |key: &String, value: &String| {
             self.requests_for(name).any(|operation| {
-                matches!(&operation.request, Request::Patch { member, value: new, .. } if member == key && new == value)
+                matches!(&operation.request, Request::Patch { key: patched_key, value: new, .. } if patched_key == key && new == value)
             })
         };
         let mut data = content.data.iter();
-        base.labels == content.labels
-            && base.data.get(MARK) == content.data.get(MARK)
-            && base.data.keys().all(|key| content.data.contains_key(key))
-            && data.all(|(key, value)| base.data.get(key) == Some(value) || patched(key, value))
+        original.labels == content.labels
+            && original.data.get(MARK_KEY) == content.data.get(MARK_KEY)
+            && original.data.keys().all(|key| content.data.contains_key(key))
+            && data.all(|(key, value)| original.data.get(key) == Some(value) || was_patched(key, value))
     }
 
     /// Whether a client asked for the deletion of this key. A request that deletes by label selects the objects from
     /// the committed state only, so the labels at revision `up_to` are used.
-    fn may_be_deleted(&self, key: &str, up_to: Revision) -> bool {
+    fn was_deletion_requested(&self, key: &str, up_to: Revision) -> bool {
         let Some(name) = key.strip_prefix(WATCHED_PREFIX) else {
             return true;
         };
-        let objects = self.applied_history.at(up_to);
+        let objects = self.applied_history.objects_at(up_to);
         let labels = objects.get(name).map(|state| &state.content.labels);
-        let deletes = |operation: &Operation| match &operation.request {
+        let deletes_object = |operation: &Operation| match &operation.request {
             Request::Delete => true,
             Request::DeleteAll { label, value } => {
                 labels.is_some_and(|labels| labels.get(label) == Some(value))
@@ -326,7 +332,7 @@ impl EpochChecker<'_> {
         let may_have_succeeded =
             |operation: &Operation| matches!(operation.answer, Answer::Unknown | Answer::Deleted);
         self.requests_for(name)
-            .any(|operation| deletes(operation) && may_have_succeeded(operation))
+            .any(|operation| deletes_object(operation) && may_have_succeeded(operation))
     }
 }
 

@@ -13,9 +13,10 @@ const EPOCH_1_START: Revision = 1 << 40;
 /// The log index of revision 0. Each later revision adds one log entry.
 const INDEX_OF_REVISION_0: u64 = 10;
 
+/// Each object is given as (name, revision of its last change, mark). The mark identifies the object's content.
 type Objects<'a> = &'a [(&'a str, Revision, &'a str)];
 
-/// `a` is created at revision 2 and replaced at 4, `b` is created at 3 and deleted at 5; all in term 2.
+/// `a` is created at revision 2 and replaced at 4. `b` is created at 3 and deleted at 5. All changes are in term 2.
 fn applied_history() -> AppliedHistory {
     let mut applied_history = history_with_changes(&[
         (2, "a", None, Some("1")),
@@ -51,7 +52,7 @@ fn restore(revision: Revision) -> Origin {
     })
 }
 
-/// A recovery from the log of a lone survivor, which knows that everything up to revision 4 is committed.
+/// A recovery from the log of the only survivor, which knows that everything up to revision 4 is committed.
 fn recovery(last_term: u64, last_index: u64) -> Origin {
     let member = |name: &str, incarnation: PeerId, dead: &str| RecoveryMember {
         name: name.to_owned(),
@@ -85,8 +86,9 @@ fn beginning(origin: Origin, objects: Objects<'_>) -> EpochStart {
         .iter()
         .map(|(name, revision, mark)| (key(name), fingerprint(*revision, mark)))
         .collect();
-    let own = Arc::from("kagero-generation-began/1");
-    store.insert(own, fingerprint(EPOCH_1_START, "own"));
+    // Every epoch writes such a key when it begins.
+    let epoch_key = Arc::from("kagero-generation-began/1");
+    store.insert(epoch_key, fingerprint(EPOCH_1_START, "own"));
     EpochStart {
         store,
         watched: initial_state(objects),
@@ -95,7 +97,7 @@ fn beginning(origin: Origin, objects: Objects<'_>) -> EpochStart {
     }
 }
 
-fn judge(
+fn check_epoch_start(
     applied_history: AppliedHistory,
     operations: &[Operation],
     beginning: EpochStart,
@@ -104,25 +106,26 @@ fn judge(
     applied_history
         .begin("n1", EPOCH_1_START, beginning)
         .expect("the epoch begins only once");
-    let judged = check(&applied_history, operations).map_err(|wrong| wrong.why.to_owned())?;
-    Ok(judged[0])
+    let result = check(&applied_history, operations).map_err(|violation| violation.why.to_owned())?;
+    Ok(result[0])
 }
 
-fn restored(revision: Revision, objects: Objects<'_>) -> Result<StartKind, String> {
-    judge(
+fn check_restore(revision: Revision, objects: Objects<'_>) -> Result<StartKind, String> {
+    check_epoch_start(
         applied_history(),
         &[],
         beginning(restore(revision), objects),
     )
 }
 
-fn recovered(
-    last: (u64, u64),
+/// Checks a recovery from a log whose last entry has this (term, index).
+fn check_recovery(
+    last_entry: (u64, u64),
     operations: &[Operation],
     objects: Objects<'_>,
 ) -> Result<StartKind, String> {
-    let (term, index) = last;
-    judge(
+    let (term, index) = last_entry;
+    check_epoch_start(
         applied_history(),
         operations,
         beginning(recovery(term, index), objects),
@@ -136,27 +139,27 @@ fn error_with(why: &str) -> Result<StartKind, String> {
 #[test]
 fn a_restored_state_must_match_its_record_exactly() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
-    assert_eq!(restored(4, &[a, b]), Ok(StartKind::Restored));
-    assert_eq!(restored(5, &[a]), Ok(StartKind::Restored));
-    assert_eq!(restored(4, &[a]), error_with("this key is lost"));
+    assert_eq!(check_restore(4, &[a, b]), Ok(StartKind::Restored));
+    assert_eq!(check_restore(5, &[a]), Ok(StartKind::Restored));
+    assert_eq!(check_restore(4, &[a]), error_with("this key is lost"));
     assert_eq!(
-        restored(5, &[a, b]),
+        check_restore(5, &[a, b]),
         error_with("this key did not exist"),
         "a deleted key must not return"
     );
     assert_eq!(
-        restored(4, &[("a", 2, "1"), b]),
+        check_restore(4, &[("a", 2, "1"), b]),
         error_with("this key has a wrong value")
     );
     assert_eq!(
-        restored(4, &[a, ("b", 3, "9")]),
+        check_restore(4, &[a, ("b", 3, "9")]),
         error_with("this key has a wrong value")
     );
-    let more = restored(4, &[a, b, ("c", 6, "9")]);
-    assert_eq!(more, error_with("this key is newer than the log"));
-    let own = restored(4, &[a, b, ("c", EPOCH_1_START, "9")]);
+    let with_newer_key = check_restore(4, &[a, b, ("c", 6, "9")]);
+    assert_eq!(with_newer_key, error_with("this key is newer than the log"));
+    let changed_at_epoch_start = check_restore(4, &[a, b, ("c", EPOCH_1_START, "9")]);
     assert_eq!(
-        own,
+        changed_at_epoch_start,
         error_with("this key must not change when an epoch begins")
     );
 }
@@ -165,56 +168,56 @@ fn a_restored_state_must_match_its_record_exactly() {
 fn an_epoch_must_have_exactly_one_correct_record() {
     let mut without_record = beginning(restore(4), &[("a", 4, "3"), ("b", 3, "2")]);
     without_record.origins.clear();
-    let wrong = error_with("it must have exactly one record");
-    assert_eq!(judge(applied_history(), &[], without_record), wrong);
-    let future = restored(EPOCH_1_START + 4, &[]);
-    let other = "its record's revision does not belong to the previous epoch";
-    assert_eq!(future, error_with(other));
+    let expected_error = error_with("it must have exactly one record");
+    assert_eq!(check_epoch_start(applied_history(), &[], without_record), expected_error);
+    let from_own_epoch = check_restore(EPOCH_1_START + 4, &[]);
+    let expected_reason = "its record's revision does not belong to the previous epoch";
+    assert_eq!(from_own_epoch, error_with(expected_reason));
     let mut without_commit = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
     without_commit.committed = None;
-    let wrong = error_with("its record does not say what was committed");
-    assert_eq!(judge(applied_history(), &[], without_commit), wrong);
-    let mut knew_more = applied_history();
-    knew_more.record_process_revision(PeerId(2), 5);
-    let good = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
-    let judged = judge(knew_more, &[], good.clone());
+    let expected_error = error_with("its record does not say what was committed");
+    assert_eq!(check_epoch_start(applied_history(), &[], without_commit), expected_error);
+    let mut history = applied_history();
+    history.record_process_revision(PeerId(2), 5);
+    let recovery_start = beginning(recovery(2, INDEX_OF_REVISION_0 + 5), &[("a", 4, "3")]);
+    let result = check_epoch_start(history, &[], recovery_start.clone());
     assert_eq!(
-        judged,
+        result,
         Ok(StartKind::Recovered),
         "a member other than the winner may have applied more"
     );
-    let mut knew_more = applied_history();
-    knew_more.record_process_revision(PeerId(1), 5);
-    let wrong = error_with("its winner had applied more than the record says");
-    assert_eq!(judge(knew_more, &[], good), wrong);
+    let mut history = applied_history();
+    history.record_process_revision(PeerId(1), 5);
+    let expected_error = error_with("its winner had applied more than the record says");
+    assert_eq!(check_epoch_start(history, &[], recovery_start), expected_error);
 }
 
 #[test]
 fn a_recovery_must_keep_all_committed_entries_of_its_log() {
     let (a, b) = (("a", 4, "3"), ("b", 3, "2"));
-    let all = (2, INDEX_OF_REVISION_0 + 5);
-    assert_eq!(recovered(all, &[], &[a]), Ok(StartKind::Recovered));
+    let log_with_deletion = (2, INDEX_OF_REVISION_0 + 5);
+    assert_eq!(check_recovery(log_with_deletion, &[], &[a]), Ok(StartKind::Recovered));
     let did_not_exist = "this key did not exist";
     assert_eq!(
-        recovered(all, &[], &[a, b]),
+        check_recovery(log_with_deletion, &[], &[a, b]),
         error_with(did_not_exist),
         "the winner's log contained the deletion"
     );
-    assert_eq!(recovered(all, &[], &[]), error_with("this key is lost"));
-    let before = (2, INDEX_OF_REVISION_0 + 4);
-    assert_eq!(recovered(before, &[], &[a, b]), Ok(StartKind::Recovered));
-    assert_eq!(recovered(before, &[], &[a]), error_with("this key is lost"));
+    assert_eq!(check_recovery(log_with_deletion, &[], &[]), error_with("this key is lost"));
+    let log_without_deletion = (2, INDEX_OF_REVISION_0 + 4);
+    assert_eq!(check_recovery(log_without_deletion, &[], &[a, b]), Ok(StartKind::Recovered));
+    assert_eq!(check_recovery(log_without_deletion, &[], &[a]), error_with("this key is lost"));
     // A log of an older term may lack what a later term committed at the same index.
-    let older = (1, INDEX_OF_REVISION_0 + 5);
-    assert_eq!(recovered(older, &[], &[a]), Ok(StartKind::Recovered));
-    assert_eq!(recovered(older, &[], &[a, b]), Ok(StartKind::Recovered));
-    assert_eq!(recovered(older, &[], &[b]), error_with("this key is lost"));
+    let log_of_older_term = (1, INDEX_OF_REVISION_0 + 5);
+    assert_eq!(check_recovery(log_of_older_term, &[], &[a]), Ok(StartKind::Recovered));
+    assert_eq!(check_recovery(log_of_older_term, &[], &[a, b]), Ok(StartKind::Recovered));
+    assert_eq!(check_recovery(log_of_older_term, &[], &[b]), error_with("this key is lost"));
 }
 
 #[test]
 fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
     let a = ("a", 4, "3");
-    let tail = (2, INDEX_OF_REVISION_0 + 7);
+    let log_with_uncommitted = (2, INDEX_OF_REVISION_0 + 7);
     let create = |name| {
         let request = Request::Create {
             content: content("9"),
@@ -222,25 +225,25 @@ fn uncommitted_changes_must_be_requested_and_must_fit_into_the_log() {
         operation(name, 1, 2, request, Answer::Unknown)
     };
     let with_c = [a, ("c", 6, "9")];
-    let took_effect = recovered(tail, &[create("c")], &with_c);
+    let took_effect = check_recovery(log_with_uncommitted, &[create("c")], &with_c);
     assert_eq!(took_effect, Ok(StartKind::RecoveredWithUncommitted));
     let not_requested = error_with("no client asked for this write");
-    assert_eq!(recovered(tail, &[], &with_c), not_requested);
-    assert_eq!(recovered(tail, &[create("d")], &with_c), not_requested);
-    let later = [a, ("c", 8, "9")];
+    assert_eq!(check_recovery(log_with_uncommitted, &[], &with_c), not_requested);
+    assert_eq!(check_recovery(log_with_uncommitted, &[create("d")], &with_c), not_requested);
+    let with_too_new_c = [a, ("c", 8, "9")];
     assert_eq!(
-        recovered(tail, &[create("c")], &later),
+        check_recovery(log_with_uncommitted, &[create("c")], &with_too_new_c),
         error_with("this key is newer than the log")
     );
     let delete = |answer| operation("a", 1, 2, Request::Delete, answer);
-    let deleted = recovered(tail, &[delete(Answer::Unknown)], &[]);
+    let deleted = check_recovery(log_with_uncommitted, &[delete(Answer::Unknown)], &[]);
     assert_eq!(deleted, Ok(StartKind::RecoveredWithUncommitted));
     assert_eq!(
-        recovered(tail, &[delete(Answer::Missing)], &[]),
+        check_recovery(log_with_uncommitted, &[delete(Answer::Missing)], &[]),
         error_with("this key is lost")
     );
     assert_eq!(
-        recovered(
+        check_recovery(
             (2, INDEX_OF_REVISION_0 + 5),
             &[delete(Answer::Unknown)],
             &[]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use kagero::actors::raft::cluster_view::ClusterView;
 use kagero::raft::{PeerId, Role, Term};
 
-/// The leader of each epoch and term.
+/// The checker's state: the leader of each term, by (epoch, term).
 #[derive(Debug, Default)]
 pub struct Leaders(BTreeMap<(u64, Term), PeerId>);
 
@@ -33,17 +33,17 @@ impl Leaders {
         Ok(())
     }
 
-    /// Adds a leader.
-    pub(crate) fn add(&mut self, epoch: u64, term: Term, second: PeerId) -> Result<(), TwoLeaders> {
-        let first = *self.0.entry((epoch, term)).or_insert(second);
-        if first == second {
+    /// Records the leader of a term. Fails if the term had a different leader.
+    pub(crate) fn add(&mut self, epoch: u64, term: Term, leader: PeerId) -> Result<(), TwoLeaders> {
+        let first = *self.0.entry((epoch, term)).or_insert(leader);
+        if first == leader {
             return Ok(());
         }
         Err(TwoLeaders {
             epoch,
             term,
             first,
-            second,
+            second: leader,
         })
     }
 }

@@ -15,8 +15,8 @@ use std::rc::Rc;
 
 use kagero::store::Revision;
 
-use crate::clients::contenders::{MARK, POOL};
-use crate::history::applied::{AppliedHistory, Content, State};
+use crate::clients::contenders::{MARK_KEY, POOL_LABEL};
+use crate::history::applied::{AppliedHistory, Content, ObjectState};
 use crate::history::{Answer, Moment, Operation, Request};
 
 /// No order of the requests explains an answer.
@@ -35,11 +35,13 @@ pub struct NotLinearizable {
     pub ceiling: Revision,
 }
 
-/// The state of one object, from revision `at` until its next version.
+/// The state of one object, from revision `valid_from` until its next version.
 struct ObjectVersion {
-    at: Revision,
-    /// The revision of the object's last change. It equals `at`, except for the state with which an epoch began.
+    valid_from: Revision,
+    /// The revision of the object's last change. It equals `valid_from`, except for the state with which an epoch
+    /// began.
     changed: Revision,
+    /// `None` if the object does not exist.
     content: Option<Rc<Content>>,
 }
 
@@ -52,25 +54,26 @@ pub fn check(
     applied_history: &AppliedHistory,
 ) -> Result<(), NotLinearizable> {
     let state_histories = state_histories(applied_history);
-    let bounds = Bounds::new(operations);
+    let bounds = RevisionBounds::new(operations);
     let checker = RequestChecker {
         state_histories,
         applied_history,
     };
     let mut written_revisions = BTreeSet::new();
+    // The acknowledged deletions of each object, as (ceiling, floor, operation).
     let mut deletions: BTreeMap<&str, Vec<(Revision, Revision, &Operation)>> = BTreeMap::new();
     for operation in operations {
-        let (floor, ceiling) = bounds.of(operation, applied_history.newest());
-        let wrong = |why| NotLinearizable {
+        let (floor, ceiling) = bounds.floor_and_ceiling(operation, applied_history.newest());
+        let violation = |why| NotLinearizable {
             why,
             operation: Box::new(operation.clone()),
             floor,
             ceiling,
         };
-        checker.check(operation, floor, ceiling).map_err(wrong)?;
+        checker.check(operation, floor, ceiling).map_err(violation)?;
         match &operation.answer {
             Answer::Written(revision, _) if !written_revisions.insert(*revision) => {
-                return Err(wrong("two writes have the same revision"));
+                return Err(violation("two writes have the same revision"));
             }
             Answer::Deleted if operation.request == Request::Delete => {
                 let object_deletions = deletions.entry(&operation.name).or_default();
@@ -79,31 +82,31 @@ pub fn check(
             _ => {}
         }
     }
-    for (name, acknowledged) in deletions {
-        checker.check_deletions(name, acknowledged)?;
+    for (name, acknowledged_deletions) in deletions {
+        checker.check_deletions(name, acknowledged_deletions)?;
     }
-    checker.check_refused(operations)
+    checker.check_refused_writes(operations)
 }
 
 /// The states of each object, in order.
 fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHistory> {
     let mut state_histories: BTreeMap<String, StateHistory> = BTreeMap::new();
-    for change in applied_history.all() {
+    for change in applied_history.all_changes() {
         let content = change.current.as_ref().map(|state| state.content.clone());
         let states = state_histories.entry(change.name.clone()).or_default();
         states.push(ObjectVersion {
-            at: change.revision,
+            valid_from: change.revision,
             changed: change.revision,
             content,
         });
     }
-    for (begun, initial_state) in applied_history.initial_states() {
+    for (epoch_start, initial_state) in applied_history.initial_states() {
         for name in initial_state.keys() {
             state_histories.entry(name.clone()).or_default();
         }
         for (name, states) in &mut state_histories {
             let state = initial_state.get(name);
-            let next = states.partition_point(|version| version.at <= *begun);
+            let next = states.partition_point(|version| version.valid_from <= *epoch_start);
             let previous_content = next
                 .checked_sub(1)
                 .and_then(|last| states[last].content.as_ref());
@@ -111,8 +114,8 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
                 continue;
             }
             let version = ObjectVersion {
-                at: *begun,
-                changed: state.map_or(*begun, |state| state.revision),
+                valid_from: *epoch_start,
+                changed: state.map_or(*epoch_start, |state| state.revision),
                 content: state.map(|state| state.content.clone()),
             };
             states.insert(next, version);
@@ -122,16 +125,16 @@ fn state_histories(applied_history: &AppliedHistory) -> BTreeMap<String, StateHi
 }
 
 /// The revisions between which each request took effect.
-struct Bounds {
+struct RevisionBounds {
     /// For each time of an answer, in order: the newest revision that any client knew by then.
-    answered: Vec<(Moment, Revision)>,
+    newest_known: Vec<(Moment, Revision)>,
     /// For each time at which a write was sent, in order: the oldest revision of all writes sent then or later.
-    later_writes: Vec<(Moment, Revision)>,
+    oldest_later_write: Vec<(Moment, Revision)>,
 }
 
-impl Bounds {
+impl RevisionBounds {
     fn new(operations: &[Operation]) -> Self {
-        let mut answered: Vec<(Moment, Revision)> = operations
+        let mut newest_known: Vec<(Moment, Revision)> = operations
             .iter()
             .filter_map(|operation| match &operation.answer {
                 Answer::Written(revision, _)
@@ -140,43 +143,44 @@ impl Bounds {
                 _ => None,
             })
             .collect();
-        answered.sort_unstable();
+        newest_known.sort_unstable();
         let mut newest = 0;
-        for (_, revision) in &mut answered {
+        for (_, revision) in &mut newest_known {
             newest = newest.max(*revision);
             *revision = newest;
         }
-        let mut later_writes: Vec<(Moment, Revision)> = operations
+        let mut oldest_later_write: Vec<(Moment, Revision)> = operations
             .iter()
             .filter_map(|operation| match &operation.answer {
                 Answer::Written(revision, _) => Some((operation.called, *revision)),
                 _ => None,
             })
             .collect();
-        later_writes.sort_unstable();
+        oldest_later_write.sort_unstable();
         let mut oldest = Revision::MAX;
-        for (_, revision) in later_writes.iter_mut().rev() {
+        for (_, revision) in oldest_later_write.iter_mut().rev() {
             oldest = oldest.min(*revision);
             *revision = oldest;
         }
         Self {
-            answered,
-            later_writes,
+            newest_known,
+            oldest_later_write,
         }
     }
 
-    fn of(&self, operation: &Operation, newest: Revision) -> (Revision, Revision) {
+    /// The floor and the ceiling of a request. If no write was sent after the answer, the ceiling is `newest`.
+    fn floor_and_ceiling(&self, operation: &Operation, newest: Revision) -> (Revision, Revision) {
         let before = self
-            .answered
-            .partition_point(|(at, _)| *at < operation.called);
+            .newest_known
+            .partition_point(|(moment, _)| *moment < operation.called);
         let floor = before
             .checked_sub(1)
-            .map_or(0, |last| self.answered[last].1);
+            .map_or(0, |last| self.newest_known[last].1);
         let after = self
-            .later_writes
-            .partition_point(|(at, _)| *at < operation.returned);
+            .oldest_later_write
+            .partition_point(|(moment, _)| *moment < operation.returned);
         let next = self
-            .later_writes
+            .oldest_later_write
             .get(after)
             .map(|(_, revision)| revision - 1);
         (floor, next.unwrap_or(newest))
@@ -193,10 +197,10 @@ impl RequestChecker<'_> {
         self.state_histories.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// The state of an object at a revision, and the revision of its last change.
-    fn at(&self, name: &str, revision: Revision) -> (Revision, Option<&Content>) {
+    /// The state of an object at a revision, as (revision of its last change, content).
+    fn state_at(&self, name: &str, revision: Revision) -> (Revision, Option<&Content>) {
         let states = self.states_of(name);
-        let after = states.partition_point(|version| version.at <= revision);
+        let after = states.partition_point(|version| version.valid_from <= revision);
         let last = after.checked_sub(1).map(|last| &states[last]);
         last.map_or((0, None), |version| {
             (version.changed, version.content.as_deref())
@@ -206,7 +210,7 @@ impl RequestChecker<'_> {
     /// Whether an epoch began with this state of an object. It is possible that no replica was seen applying this
     /// state: a survivor's log can have entries beyond those known to be committed, and they take effect too.
     fn is_initial_state(&self, name: &str, changed: Revision, content: &Content) -> bool {
-        let is_same = |state: &State| state.revision == changed && *state.content == *content;
+        let is_same = |state: &ObjectState| state.revision == changed && *state.content == *content;
         let mut initial_states = self.applied_history.initial_states().values();
         initial_states.any(|initial_state| initial_state.get(name).is_some_and(is_same))
     }
@@ -219,13 +223,13 @@ impl RequestChecker<'_> {
         ceiling: Revision,
         condition: impl Fn(Revision, Option<&Content>) -> bool,
     ) -> bool {
-        let (changed, content) = self.at(name, floor);
-        let mut within = self
+        let (changed, content) = self.state_at(name, floor);
+        let mut later_versions = self
             .states_of(name)
             .iter()
-            .filter(|version| version.at > floor && version.at <= ceiling);
+            .filter(|version| version.valid_from > floor && version.valid_from <= ceiling);
         condition(changed, content)
-            || within.any(|version| condition(version.changed, version.content.as_deref()))
+            || later_versions.any(|version| condition(version.changed, version.content.as_deref()))
     }
 
     fn check(
@@ -236,7 +240,8 @@ impl RequestChecker<'_> {
     ) -> Result<(), &'static str> {
         let name = operation.name.as_str();
         match (&operation.answer, &operation.request) {
-            // `check_deletions` checks deletions together. A deletion of several objects has no revision.
+            // `check_deletions` checks the deletions of single objects. A deletion of several objects is not checked,
+            // because its answer has no revision.
             (Answer::Unknown | Answer::Deleted, _) => Ok(()),
             (Answer::Written(revision, content), request) => {
                 if *revision <= floor || *revision > ceiling {
@@ -245,7 +250,7 @@ impl RequestChecker<'_> {
                 self.check_written(name, *revision, content, request)
             }
             (Answer::Found(revision, content), _) => {
-                let (changed, stored) = self.at(name, *revision);
+                let (changed, stored) = self.state_at(name, *revision);
                 let was_stored = changed == *revision && stored == Some(content);
                 if !was_stored && !self.is_initial_state(name, *revision, content) {
                     return Err("the object never had the content that was read");
@@ -253,9 +258,9 @@ impl RequestChecker<'_> {
                 if *revision > ceiling {
                     return Err("the object was read before it was written");
                 }
-                let read = |changed, _: Option<&Content>| changed == *revision;
-                let fresh = self.was_ever_true(name, floor, ceiling, read);
-                fresh.then_some(()).ok_or("a stale read")
+                let is_version_read = |changed, _: Option<&Content>| changed == *revision;
+                let is_fresh = self.was_ever_true(name, floor, ceiling, is_version_read);
+                is_fresh.then_some(()).ok_or("a stale read")
             }
             (Answer::Listed(revision, items), _) => {
                 if *revision < floor || *revision > ceiling {
@@ -264,15 +269,15 @@ impl RequestChecker<'_> {
                 self.check_list(*revision, items)
             }
             (Answer::Missing, _) => {
-                let absent = |_, content: Option<&Content>| content.is_none();
-                let is_possible = self.was_ever_true(name, floor, ceiling, absent);
+                let is_absent = |_, content: Option<&Content>| content.is_none();
+                let is_possible = self.was_ever_true(name, floor, ceiling, is_absent);
                 is_possible
                     .then_some(())
                     .ok_or("not found, but the object existed the whole time")
             }
             (Answer::Exists, _) => {
-                let present = |_, content: Option<&Content>| content.is_some();
-                let is_possible = self.was_ever_true(name, floor, ceiling, present);
+                let is_present = |_, content: Option<&Content>| content.is_some();
+                let is_possible = self.was_ever_true(name, floor, ceiling, is_present);
                 is_possible
                     .then_some(())
                     .ok_or("already exists, but the object was missing the whole time")
@@ -302,11 +307,11 @@ impl RequestChecker<'_> {
         content: &Content,
         request: &Request,
     ) -> Result<(), &'static str> {
-        let (changed, stored) = self.at(name, revision);
+        let (changed, stored) = self.state_at(name, revision);
         if changed != revision || stored != Some(content) {
             return Err("an acknowledged write is not in the replicas' history");
         }
-        let (previous, previous_content) = self.at(name, revision - 1);
+        let (previous_revision, previous_content) = self.state_at(name, revision - 1);
         match (request, previous_content) {
             (Request::Create { content: wanted }, None) if wanted == content => Ok(()),
             (Request::Create { .. }, None) | (Request::Update { .. }, Some(_))
@@ -314,7 +319,7 @@ impl RequestChecker<'_> {
             {
                 Err("the written content is not what the client sent")
             }
-            (Request::Update { base, .. }, Some(_)) if *base == previous => Ok(()),
+            (Request::Update { base, .. }, Some(_)) if *base == previous_revision => Ok(()),
             (Request::Update { .. }, _) => {
                 Err("a lost update: replaced an object that was not at the base revision")
             }
@@ -323,14 +328,14 @@ impl RequestChecker<'_> {
                     base: Some(base), ..
                 },
                 _,
-            ) if *base != previous => {
+            ) if *base != previous_revision => {
                 Err("a lost update: patched an object that was not at the base revision")
             }
-            (Request::Patch { member, value, .. }, Some(previous_content)) => {
+            (Request::Patch { key, value, .. }, Some(previous_content)) => {
                 let mut wanted = previous_content.clone();
-                wanted.data.insert(member.clone(), value.clone());
-                let same = wanted == *content;
-                same.then_some(())
+                wanted.data.insert(key.clone(), value.clone());
+                let is_expected = wanted == *content;
+                is_expected.then_some(())
                     .ok_or("a patch changed more than it should")
             }
             _ => Err("the previous state did not allow this write"),
@@ -350,25 +355,25 @@ impl RequestChecker<'_> {
             .state_histories
             .keys()
             .filter_map(|name| {
-                let (changed, content) = self.at(name, revision);
+                let (changed, content) = self.state_at(name, revision);
                 Some((name.as_str(), (changed, content?)))
             })
-            .filter(|(_, (_, content))| content.labels.get(POOL.0).is_some_and(|v| v == POOL.1))
+            .filter(|(_, (_, content))| content.labels.get(POOL_LABEL.0).is_some_and(|v| v == POOL_LABEL.1))
             .collect();
         (listed == stored)
             .then_some(())
             .ok_or("a list differs from the store at its revision")
     }
 
-    /// Checks that each acknowledged deletion matches a separate removal from the store. The removal must lie between
-    /// the deletion's request and its response. Deletions that were answered first are matched with the earliest
-    /// removals.
+    /// Checks that each acknowledged deletion matches a separate removal from the store. The removal must happen
+    /// between the deletion's request and its response. Deletions that were answered first are matched with the
+    /// earliest removals.
     fn check_deletions(
         &self,
         name: &str,
-        mut acknowledged: Vec<(Revision, Revision, &Operation)>,
+        mut acknowledged_deletions: Vec<(Revision, Revision, &Operation)>,
     ) -> Result<(), NotLinearizable> {
-        acknowledged.sort_by_key(|(ceiling, floor, _)| (*ceiling, *floor));
+        acknowledged_deletions.sort_by_key(|(ceiling, floor, _)| (*ceiling, *floor));
         let mut removals: BTreeSet<Revision> = self
             .states_of(name)
             .iter()
@@ -378,11 +383,11 @@ impl RequestChecker<'_> {
                 !self
                     .applied_history
                     .initial_states()
-                    .contains_key(&version.at)
+                    .contains_key(&version.valid_from)
             })
-            .map(|version| version.at)
+            .map(|version| version.valid_from)
             .collect();
-        for (ceiling, floor, operation) in acknowledged {
+        for (ceiling, floor, operation) in acknowledged_deletions {
             let first = removals.range(floor + 1..).next().copied();
             let Some(removal) = first.filter(|removal| *removal <= ceiling) else {
                 return Err(NotLinearizable {
@@ -398,20 +403,20 @@ impl RequestChecker<'_> {
     }
 
     /// Checks that no refused write took effect.
-    fn check_refused(&self, operations: &[Operation]) -> Result<(), NotLinearizable> {
+    fn check_refused_writes(&self, operations: &[Operation]) -> Result<(), NotLinearizable> {
         let contents = self
             .applied_history
-            .all()
+            .all_changes()
             .filter_map(|change| change.current.as_ref());
-        let written: BTreeSet<&str> = contents
+        let written_marks: BTreeSet<&str> = contents
             .flat_map(|state| state.content.data.values().map(String::as_str))
             .collect();
-        let refused = |operation: &&Operation| {
+        let was_refused_but_written = |operation: &&Operation| {
             let answer = &operation.answer;
             matches!(answer, Answer::Missing | Answer::Exists | Answer::Conflict)
-                && mark(&operation.request).is_some_and(|mark| written.contains(mark))
+                && mark(&operation.request).is_some_and(|mark| written_marks.contains(mark))
         };
-        match operations.iter().find(refused) {
+        match operations.iter().find(was_refused_but_written) {
             None => Ok(()),
             Some(operation) => Err(NotLinearizable {
                 why: "a write was refused but took effect",
@@ -431,7 +436,7 @@ fn is_requested_content(request: &Request, written: &Content) -> bool {
 pub(super) fn mark(request: &Request) -> Option<&str> {
     match request {
         Request::Create { content } | Request::Update { content, .. } => {
-            content.data.get(MARK).map(String::as_str)
+            content.data.get(MARK_KEY).map(String::as_str)
         }
         Request::Patch { value, .. } => Some(value),
         _ => None,

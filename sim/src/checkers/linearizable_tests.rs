@@ -13,6 +13,7 @@ fn applied_history() -> AppliedHistory {
     ])
 }
 
+/// Why the operations are not linearizable; empty if they are linearizable.
 fn violation(operations: &[Operation]) -> &'static str {
     match check(operations, &applied_history()) {
         Ok(()) => "",
@@ -41,7 +42,7 @@ fn found(revision: Revision, mark: &str) -> Answer {
     Answer::Found(revision, content(mark))
 }
 
-/// `a` is created and later replaced.
+/// A correct history of clients: `a` and `b` are created, and then `a` is replaced.
 fn history() -> Vec<Operation> {
     vec![
         operation("a", 1, 4, create("1"), written(2, "1")),
@@ -99,9 +100,9 @@ fn a_correct_history_is_accepted() {
         ))),
         ""
     );
-    let late = Answer::Conflict;
+    let conflict = Answer::Conflict;
     assert_eq!(
-        violation(&history_with(operation("a", 8, 9, update("9", 2), late))),
+        violation(&history_with(operation("a", 8, 9, update("9", 2), conflict))),
         ""
     );
 }
@@ -125,10 +126,10 @@ fn a_stale_read_is_found() {
 
 #[test]
 fn reads_of_later_and_of_invented_contents_are_found() {
-    let future = operation("a", 2, 3, Request::Get, found(4, "3"));
+    let read_from_future = operation("a", 2, 3, Request::Get, found(4, "3"));
     // This read must be checked first. Otherwise the checker would report one of the later writes instead.
     let mut history = history();
-    history.insert(0, future);
+    history.insert(0, read_from_future);
     assert_eq!(
         violation(&history),
         "the object was read before it was written"
@@ -147,14 +148,14 @@ fn a_lost_update_is_found() {
         operation("a", 7, 10, update("3", 1), written(4, "3")),
     ];
     assert!(violation(&wrong_base).starts_with("a lost update"));
-    let lost = operation("c", 11, 12, create("8"), written(9, "8"));
+    let unknown_revision = operation("c", 11, 12, create("8"), written(9, "8"));
     assert_eq!(
-        violation(&history_with(lost)),
+        violation(&history_with(unknown_revision)),
         "a write did not take effect between request and answer"
     );
-    let other = operation("b", 5, 6, create("2"), written(4, "2"));
+    let wrong_revision = operation("b", 5, 6, create("2"), written(4, "2"));
     assert_eq!(
-        violation(&[other]),
+        violation(&[wrong_revision]),
         "an acknowledged write is not in the replicas' history"
     );
 }
@@ -178,49 +179,50 @@ fn a_list_that_mixes_two_revisions_is_found() {
         |revision, items| operation("", 8, 9, Request::List, Answer::Listed(revision, items));
     let good = list(3, vec![item("a", 2, "1"), item("b", 3, "2")]);
     assert_eq!(violation(&history_with(good)), "");
-    let torn = list(3, vec![item("a", 4, "3"), item("b", 3, "2")]);
+    let mixed_revisions = list(3, vec![item("a", 4, "3"), item("b", 3, "2")]);
     assert_eq!(
-        violation(&history_with(torn)),
+        violation(&history_with(mixed_revisions)),
         "a list differs from the store at its revision"
     );
-    let old = list(2, vec![item("a", 2, "1")]);
+    let stale_list = list(2, vec![item("a", 2, "1")]);
     assert_eq!(
-        violation(&history_with(old)),
+        violation(&history_with(stale_list)),
         "a list did not take effect between request and answer"
     );
 }
 
 #[test]
 fn refusals_must_have_a_reason_and_no_effect() {
-    let spurious = operation("b", 11, 12, update("9", 3), Answer::Conflict);
+    let unjustified_conflict = operation("b", 11, 12, update("9", 3), Answer::Conflict);
     assert_eq!(
-        violation(&history_with(spurious)),
+        violation(&history_with(unjustified_conflict)),
         "a conflict, but the object was at the base revision the whole time"
     );
-    let absent = operation("c", 11, 12, create("9"), Answer::Exists);
+    let unjustified_exists = operation("c", 11, 12, create("9"), Answer::Exists);
     assert_eq!(
-        violation(&history_with(absent)),
+        violation(&history_with(unjustified_exists)),
         "already exists, but the object was missing the whole time"
     );
-    let effect = operation("a", 1, 4, create("1"), Answer::Missing);
-    assert_eq!(violation(&[effect]), "a write was refused but took effect");
+    let refused_but_applied = operation("a", 1, 4, create("1"), Answer::Missing);
+    assert_eq!(violation(&[refused_but_applied]), "a write was refused but took effect");
 }
 
 #[test]
 fn two_deletions_need_two_removals() {
-    let twice = vec![
+    let two_deletions = vec![
         operation("a", 1, 2, Request::Delete, Answer::Deleted),
         operation("a", 3, 4, Request::Delete, Answer::Deleted),
     ];
-    assert_eq!(violation(&twice[..1]), "");
+    assert_eq!(violation(&two_deletions[..1]), "");
     assert_eq!(
-        violation(&twice),
+        violation(&two_deletions),
         "a deletion was acknowledged but did not happen"
     );
 }
 
-/// Epoch 1 began without the writes at revisions 3 and 4, and with a write to `c` that no replica was seen applying.
-fn check_in_later_epoch(operations: &[Operation]) -> &'static str {
+/// Like `violation`, but with a second epoch. Epoch 1 began without the writes at revisions 3 and 4, and with a write
+/// to `c` that no replica was seen applying.
+fn violation_with_later_epoch(operations: &[Operation]) -> &'static str {
     const EPOCH_1_START: Revision = 1 << 40;
     let mut applied_history = history_with_changes(&[
         (2, "a", None, Some("1")),
@@ -245,15 +247,15 @@ fn check_in_later_epoch(operations: &[Operation]) -> &'static str {
 #[test]
 fn an_object_that_a_later_epoch_lost_does_not_return() {
     const FIRST_NEW_REVISION: Revision = (1 << 40) + 1;
-    let history_with = |later: &[Operation]| {
+    let violation_with = |later: &[Operation]| {
         let mut all = history();
         all.extend_from_slice(later);
-        check_in_later_epoch(&all)
+        violation_with_later_epoch(&all)
     };
-    let read = |name, at, answer| operation(name, at, at + 1, Request::Get, answer);
+    let read = |name, called, answer| operation(name, called, called + 1, Request::Get, answer);
     let acknowledged = operation("d", 11, 12, create("5"), written(FIRST_NEW_REVISION, "5"));
     assert_eq!(
-        history_with(&[]),
+        violation_with(&[]),
         "",
         "the lost writes were valid in their epoch"
     );
@@ -263,19 +265,19 @@ fn an_object_that_a_later_epoch_lost_does_not_return() {
         read("b", 13, Answer::Missing),
         read("c", 13, found(3, "4")),
     ];
-    assert_eq!(history_with(&good), "");
-    let lost = [acknowledged.clone(), read("a", 13, found(4, "3"))];
-    assert_eq!(history_with(&lost), "a stale read");
-    let early = [read("b", 9, Answer::Missing), acknowledged.clone()];
+    assert_eq!(violation_with(&good), "");
+    let read_of_lost_update = [acknowledged.clone(), read("a", 13, found(4, "3"))];
+    assert_eq!(violation_with(&read_of_lost_update), "a stale read");
+    let early_read = [read("b", 9, Answer::Missing), acknowledged.clone()];
     assert_eq!(
-        history_with(&early),
+        violation_with(&early_read),
         "",
         "the later epoch may have answered the read"
     );
-    let both = [acknowledged, read("b", 13, found(3, "2"))];
-    assert_eq!(history_with(&both), "a stale read");
+    let read_of_lost_object = [acknowledged, read("b", 13, found(3, "2"))];
+    assert_eq!(violation_with(&read_of_lost_object), "a stale read");
     assert_eq!(
-        check_in_later_epoch(&[read("c", 1, found(3, "5"))]),
+        violation_with_later_epoch(&[read("c", 1, found(3, "5"))]),
         "the object never had the content that was read"
     );
 }

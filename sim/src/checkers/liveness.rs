@@ -1,11 +1,11 @@
 //! Liveness: after the last fault, clients must be served again, and the cluster must be complete, within the times
-//! below.
+//! below. The cluster is complete when all nodes are Ready and all voters and standbys exist.
 //!
 //! The same limits apply to all faults. They are chosen for the fault with the slowest recovery.
 
 use std::time::Duration;
 
-/// Maximum time from the end of the last fault until all nodes are Ready and all voters and standbys exist. A returning
+/// Maximum time from the end of the last fault until the cluster is complete. A returning
 /// machine needs up to 10 s to join. A silent member is replaced after 10 s. A member that was removed without being
 /// told notices the removal after 5 s and joins again. Each membership change takes a round trip, plus one second in
 /// which the member shows that it keeps up. The limit is twice the sum of these times.
@@ -17,13 +17,13 @@ pub const COMPLETE_TIMEOUT: Duration = Duration::from_secs(60);
     "the cluster was complete only {took:?} after the last fault, more than {COMPLETE_TIMEOUT:?}"
 )]
 pub struct TooSlow {
-    /// The actual time.
+    /// The time that the cluster needed after the last fault.
     pub took: Duration,
 }
 
-/// Checks that the cluster became complete in time. `quiet_since` is the end of the last fault.
-pub fn check(quiet_since: Option<Duration>, complete_at: Duration) -> Result<(), TooSlow> {
-    let took = complete_at.saturating_sub(quiet_since.unwrap_or(complete_at));
+/// Checks that the cluster became complete in time. `faults_ended_at` is `None` if the run had no fault.
+pub fn check(faults_ended_at: Option<Duration>, complete_at: Duration) -> Result<(), TooSlow> {
+    let took = complete_at.saturating_sub(faults_ended_at.unwrap_or(complete_at));
     if took <= COMPLETE_TIMEOUT {
         return Ok(());
     }
@@ -32,10 +32,11 @@ pub fn check(quiet_since: Option<Duration>, complete_at: Duration) -> Result<(),
 
 /// Maximum time from the end of the last fault, or an operator's last command, until a client's write is acknowledged.
 ///
-/// The time was measured in 60 storm runs (seeds from 330000). It was 250 ms in 44 runs and one second in 9 runs. In
-/// the other runs, the cluster was complete before any client sent a request. After a recovery, the time is up to 3 s.
-/// A restore takes longest: 1 to 10 s in 12 seeds of `everything_lost`. A restore waits for the seed nodes, loads a
-/// snapshot, and claims an epoch in an object store that sometimes fails.
+/// The time was measured in 60 runs of storm scenarios (seeds from 330000). It was 250 ms in 44 runs and one second in
+/// 9 runs. In the other runs, the cluster was complete before any client sent a request. After a recovery from the loss
+/// of a majority, the time is up to 3 s. A restore from the archive takes longest: 1 to 10 s in 12 runs of the scenario
+/// `everything_lost`. A restore waits for the nodes that it is configured to join, loads a snapshot, and claims an
+/// epoch in an object store that sometimes fails.
 pub const SERVED_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// No write was acknowledged in time.
@@ -52,21 +53,22 @@ pub struct NotServed {
 /// If no write was served, the time until `now` is checked.
 pub fn check_served(
     available_since: Option<Duration>,
-    served: Option<Duration>,
+    served_at: Option<Duration>,
     now: Duration,
 ) -> Result<(), NotServed> {
     let Some(since) = available_since else {
         return Ok(());
     };
-    let took = served.unwrap_or(now).saturating_sub(since);
+    let took = served_at.unwrap_or(now).saturating_sub(since);
     if took <= SERVED_TIMEOUT {
         return Ok(());
     }
     Err(NotServed { took })
 }
 
-/// The coverage counter for the time until clients were served again.
+/// The name of the coverage counter for the time until clients were served again.
 pub fn latency_counter(took: Duration) -> &'static str {
+    // Each bucket has an upper limit in milliseconds, and a name.
     const BUCKETS: [(u64, &str); 5] = [
         (250, "calm: served within 0.25 s"),
         (1_000, "calm: served within 1 s"),
@@ -75,8 +77,8 @@ pub fn latency_counter(took: Duration) -> &'static str {
         (10_000, "calm: served within 10 s"),
     ];
     let fits = |(millis, _): &&(u64, &str)| took <= Duration::from_millis(*millis);
-    let found = BUCKETS.iter().find(fits);
-    found.map_or("calm: served later", |(_, name)| *name)
+    let bucket = BUCKETS.iter().find(fits);
+    bucket.map_or("calm: served later", |(_, name)| *name)
 }
 
 #[cfg(test)]
@@ -96,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_takes_too_long_is_found() {
+    fn a_cluster_that_becomes_complete_too_late_is_found() {
         let at = Duration::from_secs;
         assert_eq!(check(None, at(500)), Ok(()));
         assert_eq!(check(Some(at(40)), at(100)), Ok(()));

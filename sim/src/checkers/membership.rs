@@ -9,9 +9,10 @@ use std::sync::Arc;
 use kagero::actors::raft::peer::SoftState;
 use kagero::raft::{Configuration, PeerId, Role, Term};
 
-/// The newest leader's last configuration, with its epoch and term.
+/// Compares each configuration of a leader with the previous one.
 #[derive(Debug, Default)]
-pub struct Membership {
+pub struct MembershipChecker {
+    /// The newest leader's epoch and term, and its configuration at the last check.
     last: Option<(u64, Term, Arc<Configuration>)>,
 }
 
@@ -29,8 +30,9 @@ pub struct UnsafeChange {
     pub after: [BTreeSet<PeerId>; 2],
 }
 
-impl Membership {
-    /// Checks the configuration of one node if it leads. Returns the names of the changes since the last check.
+impl MembershipChecker {
+    /// Checks the configuration of one node if the node is a leader. Returns the names of the changes since the last
+    /// check.
     pub fn observe(&mut self, soft_state: &SoftState) -> Result<Vec<&'static str>, UnsafeChange> {
         if soft_state.role != Role::Leader {
             return Ok(Vec::new());
@@ -45,7 +47,7 @@ impl Membership {
             return Ok(Vec::new());
         }
         // Compare only within a term: the previous leader may have had a configuration that it never replicated, so a
-        // new leader may have an older one.
+        // new leader may have an older configuration.
         let same_leader = (epoch, term) == (*last_epoch, *last_term);
         let change_names = if same_leader {
             check_changes(term, last, current)?
@@ -92,9 +94,9 @@ fn check_changes(
     })
 }
 
-/// Whether every quorum of one configuration shares a voter with every quorum of the other. This is true if both
-/// configurations have the same set of voters (incoming or outgoing), because both quorums then contain a majority of
-/// that set. It is also true if the sets differ by one voter.
+/// Whether every quorum of one configuration shares a voter with every quorum of the other. This is true if one set of
+/// voters (incoming or outgoing) occurs in both configurations, because both quorums then contain a majority of that
+/// set. It is also true if a set of one configuration differs from a set of the other by only one voter.
 fn quorums_overlap(before: &Configuration, after: &Configuration) -> bool {
     let voter_sets = |configuration: &Configuration| {
         let both = [configuration.voters.clone(), configuration.outgoing.clone()];
@@ -129,25 +131,25 @@ mod tests {
 
     #[test]
     fn a_swap_without_a_joint_configuration_is_found() {
-        let three = configuration(&[1, 2, 3], &[], &[4]);
+        let three_voters = configuration(&[1, 2, 3], &[], &[4]);
         let swapped = configuration(&[1, 2, 4], &[], &[]);
         let joint = configuration(&[1, 2, 4], &[1, 2, 3], &[]);
-        assert!(check_changes(1, &three, &swapped).is_err());
+        assert!(check_changes(1, &three_voters, &swapped).is_err());
         let change_names = ["membership: joint change", "membership: promotion"];
-        assert_eq!(check_changes(1, &three, &joint).unwrap(), change_names);
+        assert_eq!(check_changes(1, &three_voters, &joint).unwrap(), change_names);
         assert_eq!(check_changes(1, &joint, &swapped).unwrap(), [""; 0]);
     }
 
     #[test]
     fn adding_and_removing_learners_is_accepted() {
-        let without = configuration(&[1], &[], &[]);
-        let with = configuration(&[1], &[], &[2]);
+        let without_learner = configuration(&[1], &[], &[]);
+        let with_learner = configuration(&[1], &[], &[2]);
         assert_eq!(
-            check_changes(1, &without, &with).unwrap(),
+            check_changes(1, &without_learner, &with_learner).unwrap(),
             ["membership: learner added"]
         );
         assert_eq!(
-            check_changes(1, &with, &without).unwrap(),
+            check_changes(1, &with_learner, &without_learner).unwrap(),
             ["membership: learner removed"]
         );
     }

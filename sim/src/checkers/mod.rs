@@ -1,8 +1,8 @@
 //! The checkers. Each file checks one property that every run must have. A checker only reads the state of the
 //! simulated world or the recorded history.
 //!
-//! The driver calls [`Checks::observe`] after every step, so that a run stops at the step that violates a property.
-//! When the cluster has settled, `settle.rs` calls the checks that need the whole history.
+//! The driver (`run/driver.rs`) calls [`Checks::observe`] after every step, so that a run stops at the step that
+//! violates a property. When the cluster has settled, `run/settle.rs` calls the checks that need the whole history.
 
 pub mod acknowledged;
 pub mod addresses;
@@ -38,7 +38,7 @@ use crate::history::epochs::AppliedProgress;
 use crate::world::{Process, World};
 
 /// Replicas are compared only once in this many steps and at the end, because a digest reads the whole store. The
-/// changes that they apply are compared all the time (`history/applied.rs`).
+/// changes that replicas apply are compared continuously (`history/applied.rs`).
 const STEPS_PER_COMPARISON: u64 = 500;
 /// The nodes' memory is checked once in this many steps.
 const STEPS_PER_MEMORY_CHECK: u64 = 100;
@@ -49,17 +49,17 @@ pub struct Checks {
     steps: u64,
     clusters: clusters::Clusters,
     leaders: leaders::Leaders,
-    revisions: revisions::Revisions,
-    membership: membership::Membership,
-    ends: ends::Ends,
-    unique: unique::Unique,
-    services: services::Services,
+    revisions: revisions::RevisionChecker,
+    membership: membership::MembershipChecker,
+    exits: ends::ExitChecker,
+    unique: unique::UniquePodChecker,
+    services: services::ServiceChecker,
     addresses: addresses::Addresses,
 }
 
 /// A property was violated.
 #[derive(Debug, thiserror::Error)]
-pub enum Broken {
+pub enum Violation {
     /// See [`replicas`].
     #[error(transparent)]
     Replicas(#[from] replicas::Diverged),
@@ -68,7 +68,7 @@ pub enum Broken {
     Clusters(#[from] clusters::SecondCluster),
     /// See [`ends`].
     #[error(transparent)]
-    Ends(#[from] ends::UnjustifiedExit),
+    Exits(#[from] ends::UnjustifiedExit),
     /// See [`leaders`].
     #[error(transparent)]
     Leaders(#[from] leaders::TwoLeaders),
@@ -77,7 +77,7 @@ pub enum Broken {
     Revisions(#[from] revisions::Decreased),
     /// See [`containers`].
     #[error(transparent)]
-    Containers(#[from] containers::Killed),
+    Containers(#[from] containers::UnjustifiedStop),
     /// See [`unique`].
     #[error(transparent)]
     Unique(#[from] unique::RunsTwice),
@@ -86,7 +86,7 @@ pub enum Broken {
     Addresses(#[from] addresses::SharedAddress),
     /// See [`services`].
     #[error(transparent)]
-    Services(#[from] services::Outdated),
+    Services(#[from] services::OutdatedRule),
     /// See [`policies`].
     #[error(transparent)]
     Policies(#[from] policies::NotIsolated),
@@ -98,7 +98,8 @@ pub enum Broken {
     Membership(#[from] membership::UnsafeChange),
 }
 
-/// Checks what all clients saw against the changes that replicas applied, and counts how much was checked.
+/// Checks what all clients saw against the changes that replicas applied, and reports to the coverage counters
+/// (`count`) how much was checked.
 pub(crate) fn judge_history(
     history: &History,
     applied_history: &AppliedHistory,
@@ -112,9 +113,9 @@ pub(crate) fn judge_history(
         count("judged: over a change of epochs", 1);
         second_opinion::SearchCounts::default()
     };
-    let lines = watches::check(&history.chains, applied_history)?;
+    let event_count = watches::check(&history.watches, applied_history)?;
     count("judged: requests", history.operations.len() as u64);
-    count("judged: watch lines", lines as u64);
+    count("judged: watch lines", event_count as u64);
     count(
         "judged: objects with a second opinion",
         searches.orders_found,
@@ -128,8 +129,8 @@ pub(crate) fn judge_history(
 
 impl Checks {
     /// Checks the world between two steps.
-    pub fn observe(&mut self, world: &World) -> Result<(), Broken> {
-        let mut result: Result<(), Broken> = Ok(());
+    pub fn observe(&mut self, world: &World) -> Result<(), Violation> {
+        let mut result: Result<(), Violation> = Ok(());
         self.steps += 1;
         let should_check_memory = self.steps.is_multiple_of(STEPS_PER_MEMORY_CHECK);
         world.for_each_cluster_view(|node, view, process| {
@@ -142,7 +143,7 @@ impl Checks {
         for counter in self.unique.observe(world)? {
             world.count(counter, 1);
         }
-        self.unique.on_loss(world.take_lost_unique());
+        self.unique.on_loss(world.take_lost_unique_pods());
         let correct_endpoints = self.services.observe(world)?;
         if correct_endpoints > 0 {
             world.count("services: endpoints found right", correct_endpoints);
@@ -162,8 +163,8 @@ impl Checks {
         }
         let views = world.cluster_views();
         for (machine, stop) in stops {
-            // A unique pod (see `unique.rs`) is stopped when its lease ends, even if the pod is healthy. If the leader
-            // no longer wants the pod, the stop is not counted as the end of a lease.
+            // A node stops even a healthy unique pod (see `unique.rs`) when the node's lease from the leader ends. If
+            // the leader no longer wants the pod, the stop has another cause and is not counted.
             if stop.pod.unique {
                 let has_leader = views.values().any(|view| view.soft_state.leads);
                 if !has_leader || containers::is_wanted_by_leader(&stop, &views) {
@@ -172,7 +173,7 @@ impl Checks {
                 }
                 continue;
             }
-            let may_stop = world.may_stop(&machine, stop.started);
+            let may_stop = world.may_stop(&machine, stop.started_at);
             containers::check(&machine, &stop, may_stop, &views)?;
         }
         if should_compare {
@@ -189,10 +190,10 @@ impl Checks {
         cluster_view: &ClusterView,
         process: &Process,
         should_check_memory: bool,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         self.clusters.observe(node, cluster_view)?;
         self.leaders.observe(cluster_view)?;
-        self.ends.observe(cluster_view);
+        self.exits.observe(cluster_view);
         self.revisions.observe(node, cluster_view)?;
         let (epoch, term, applied, revision) = process.metrics.progress();
         let mut applied_history = world.applied_history();
@@ -215,21 +216,21 @@ impl Checks {
         Ok(())
     }
 
-    /// Checks processes that ended themselves.
-    fn check_exits(&mut self, world: &World, should_check_memory: bool) -> Result<(), Broken> {
+    /// Checks processes that exited by themselves. In steps with a memory check, it also records the running processes.
+    fn check_exits(&mut self, world: &World, should_check_memory: bool) -> Result<(), Violation> {
         let exits = world.take_self_exits();
         if exits.is_empty() && !should_check_memory {
             return Ok(());
         }
         let incarnations = world.incarnations();
         for id in incarnations.values() {
-            self.ends.observe_process(*id);
+            self.exits.observe_process(*id);
         }
         for (machine, message) in exits {
             let id = incarnations.get(&machine);
             let id =
                 id.expect("an exited process stays listed until the driver starts its successor");
-            let reason = self.ends.check(&machine, *id, &message)?;
+            let reason = self.exits.check(&machine, *id, &message)?;
             world.count(reason.name(), 1);
         }
         Ok(())

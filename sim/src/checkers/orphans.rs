@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kagero::store::View;
 use serde_json::Value;
 
-/// All owners of an object are gone.
+/// All owners of the object with this key are gone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0} is orphaned: none of its owners exists")]
 pub struct Orphaned(pub String);
@@ -19,12 +19,13 @@ pub fn check(view: &View) -> Result<u64, Orphaned> {
     check_owners(&objects.collect::<Vec<_>>())
 }
 
+/// Like [`check`], but for objects that are given as (key, object).
 fn check_owners(objects: &[(String, Value)]) -> Result<u64, Orphaned> {
     let uids = objects
         .iter()
         .filter_map(|(_, object)| object["metadata"]["uid"].as_str());
     let uids: BTreeSet<&str> = uids.collect();
-    let mut owned = 0;
+    let mut owned_count = 0;
     for (key, object) in objects {
         let Some(owners) = object["metadata"]["ownerReferences"].as_array() else {
             continue;
@@ -33,9 +34,9 @@ fn check_owners(objects: &[(String, Value)]) -> Result<u64, Orphaned> {
         if !owners.is_empty() && !owners.iter().any(exists) {
             return Err(Orphaned(key.clone()));
         }
-        owned += u64::from(!owners.is_empty());
+        owned_count += u64::from(!owners.is_empty());
     }
-    Ok(owned)
+    Ok(owned_count)
 }
 
 #[cfg(test)]
@@ -51,7 +52,7 @@ mod tests {
             let metadata = json!({ "uid": name, "ownerReferences": owners });
             (name.to_owned(), json!({ "metadata": metadata }))
         };
-        let mut objects = vec![object("set", &[]), object("pod", &["set", "gone"])];
+        let mut objects = vec![object("owner", &[]), object("pod", &["owner", "gone"])];
         assert_eq!(check_owners(&objects), Ok(1));
         objects.push(object("other", &["gone"]));
         assert_eq!(check_owners(&objects), Err(Orphaned("other".to_owned())));

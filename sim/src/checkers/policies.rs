@@ -1,5 +1,5 @@
-//! Two pods can never connect if a NetworkPolicy denies it. This includes the moment when a pod starts, a machine that
-//! has just booted, and the time in which a node's process is replaced.
+//! Two pods can never connect if a NetworkPolicy denies it. This must also hold while a pod starts, just after a
+//! machine has booted, and while a node's process is replaced.
 //!
 //! If the simulation's plan has a pod network, one policy denies connections between all pods. That policy is created
 //! before any pod.
@@ -11,7 +11,7 @@ use kagero::env::data_plane::{Allowed, Peers, PodPolicies};
 
 use crate::world::World;
 
-/// One pod could connect to another.
+/// One pod can connect to another, although a NetworkPolicy denies it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("pod {from} can connect to pod {to} on {machine}, although a NetworkPolicy denies it")]
 pub struct NotIsolated {
@@ -36,7 +36,7 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
             .map(move |pod| (name, pod))
     };
     let pods: Vec<_> = world.machines().flat_map(pods_on).collect();
-    let mut pairs = 0;
+    let mut pair_count = 0;
     for &(machine, to) in &pods {
         for &(_, from) in pods.iter().filter(|(_, from)| *from != to) {
             if world
@@ -46,14 +46,14 @@ pub fn check(world: &World) -> Result<u64, NotIsolated> {
                 let machine = machine.to_owned();
                 return Err(NotIsolated { from, to, machine });
             }
-            pairs += 1;
+            pair_count += 1;
         }
     }
-    Ok(pairs)
+    Ok(pair_count)
 }
 
 /// Whether the rules allow `from` to connect to at least one port of `to`. This imitates the kernel rules of
-/// `pod_network/policies.rs`.
+/// `pod_network/policies.rs`. `rules` is `None` if the machine has no rules; then every connection is allowed.
 fn is_allowed(rules: Option<&PodPolicies>, from: IpAddr, to: IpAddr) -> bool {
     let matches_client = |allowed: &Allowed| match &allowed.peers {
         Peers::All => true,
@@ -79,17 +79,17 @@ mod tests {
 
     #[test]
     fn a_pod_accepts_all_clients_unless_rules_list_the_allowed_clients() {
-        let [server, friend, other] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
-        assert!(is_allowed(None, other, server));
-        assert!(!is_allowed(Some(&PodPolicies::new()), other, server));
+        let [server, allowed_client, other_client] = [2, 3, 4].map(|last| IpAddr::from([10, 42, 0, last]));
+        assert!(is_allowed(None, other_client, server));
+        assert!(!is_allowed(Some(&PodPolicies::new()), other_client, server));
         let mut rules = PodPolicies::from([(server, PodPolicy::default())]);
-        assert!(is_allowed(Some(&rules), other, server));
-        let friends = Allowed {
-            peers: Peers::Pods(Arc::new([friend].into())),
+        assert!(is_allowed(Some(&rules), other_client, server));
+        let ingress_rule = Allowed {
+            peers: Peers::Pods(Arc::new([allowed_client].into())),
             ports: BTreeSet::new(),
         };
-        rules.entry(server).or_default().ingress = Some([friends].into());
-        assert!(is_allowed(Some(&rules), friend, server));
-        assert!(!is_allowed(Some(&rules), other, server));
+        rules.entry(server).or_default().ingress = Some([ingress_rule].into());
+        assert!(is_allowed(Some(&rules), allowed_client, server));
+        assert!(!is_allowed(Some(&rules), other_client, server));
     }
 }

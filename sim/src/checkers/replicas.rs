@@ -17,20 +17,20 @@ pub struct Diverged {
 
 /// Compares all replicas that are at the same revision.
 pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
-    let mut by_revision: BTreeMap<Revision, BTreeMap<String, u64>> = BTreeMap::new();
-    let mut replicas_at: BTreeMap<Revision, usize> = BTreeMap::new();
+    let mut digests_by_revision: BTreeMap<Revision, BTreeMap<String, u64>> = BTreeMap::new();
+    let mut count_by_revision: BTreeMap<Revision, usize> = BTreeMap::new();
     for replica in replicas.values() {
-        *replicas_at.entry(replica.view.revision()).or_default() += 1;
+        *count_by_revision.entry(replica.view.revision()).or_default() += 1;
     }
-    let has_counterpart = |replica: &ClusterView| replicas_at[&replica.view.revision()] > 1;
+    let shares_revision = |replica: &ClusterView| count_by_revision[&replica.view.revision()] > 1;
     for (name, replica) in replicas
         .iter()
-        .filter(|(_, replica)| has_counterpart(replica))
+        .filter(|(_, replica)| shares_revision(replica))
     {
-        let digests = by_revision.entry(replica.view.revision()).or_default();
+        let digests = digests_by_revision.entry(replica.view.revision()).or_default();
         digests.insert(name.clone(), replica.view.digest());
     }
-    for (revision, digests) in by_revision {
+    for (revision, digests) in digests_by_revision {
         let first = digests.values().next();
         if digests.values().any(|digest| Some(digest) != first) {
             return Err(Diverged { revision, digests });
@@ -41,12 +41,14 @@ pub fn check(replicas: &BTreeMap<String, ClusterView>) -> Result<(), Diverged> {
 
 #[cfg(test)]
 mod tests {
+    use kagero::raft::Role;
+
     use super::super::fixtures::{cluster_view, store};
     use super::*;
 
     #[test]
     fn replicas_that_differ_at_one_revision_are_found() {
-        let follower = |id, objects| cluster_view(id, (1, false), &store(objects));
+        let follower = |id, objects| cluster_view(id, 1, Role::Follower, &store(objects));
         let views_with = |third| {
             BTreeMap::from([
                 ("n1".to_owned(), follower(1, &[("a", "1"), ("b", "2")])),
@@ -54,15 +56,15 @@ mod tests {
                 ("n3".to_owned(), third),
             ])
         };
-        let good = views_with(follower(3, &[("a", "1"), ("b", "2")]));
+        let consistent = views_with(follower(3, &[("a", "1"), ("b", "2")]));
         assert_eq!(
-            check(&good),
+            check(&consistent),
             Ok(()),
             "a lagging replica should not be compared"
         );
-        let value = check(&views_with(follower(3, &[("a", "1"), ("b", "3")])));
-        let key = check(&views_with(follower(3, &[("a", "1"), ("c", "2")])));
-        for diverged in [value, key] {
+        let different_value = check(&views_with(follower(3, &[("a", "1"), ("b", "3")])));
+        let different_key = check(&views_with(follower(3, &[("a", "1"), ("c", "2")])));
+        for diverged in [different_value, different_key] {
             let Diverged { revision, digests } = diverged.expect_err("the replicas should differ");
             assert_eq!(revision, 2);
             let names: Vec<&str> = digests.keys().map(String::as_str).collect();

@@ -8,7 +8,7 @@ use kagero::store::Revision;
 
 /// The last revision and term that were seen for each process.
 #[derive(Debug, Default)]
-pub struct Revisions(BTreeMap<PeerId, (Revision, Term)>);
+pub struct RevisionChecker(BTreeMap<PeerId, (Revision, Term)>);
 
 /// The revision or term of a process decreased.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,20 +22,21 @@ pub struct Decreased {
     pub after: (Revision, Term),
 }
 
-impl Revisions {
-    /// Compares a node's published state with the previous one.
+impl RevisionChecker {
+    /// Compares a node's published state with the state that the same process published before.
     pub fn observe(&mut self, node: &str, cluster_view: &ClusterView) -> Result<(), Decreased> {
         let soft_state = &cluster_view.soft_state;
-        self.add(
+        self.record_and_check(
             node,
             soft_state.id,
             (cluster_view.view.revision(), soft_state.term),
         )
     }
 
-    fn add(&mut self, node: &str, id: PeerId, after: (Revision, Term)) -> Result<(), Decreased> {
+    fn record_and_check(&mut self, node: &str, id: PeerId, after: (Revision, Term)) -> Result<(), Decreased> {
         let before = self.0.insert(id, after).unwrap_or_default();
-        if after.0 >= before.0 && after.1 >= before.1 {
+        let ((old_revision, old_term), (new_revision, new_term)) = (before, after);
+        if new_revision >= old_revision && new_term >= old_term {
             return Ok(());
         }
         Err(Decreased {
@@ -52,10 +53,10 @@ mod tests {
 
     #[test]
     fn a_decrease_is_found_but_a_new_process_may_start_lower() {
-        let mut revisions = Revisions::default();
-        assert_eq!(revisions.add("n1", PeerId(1), (7, 2)), Ok(()));
-        assert_eq!(revisions.add("n1", PeerId(2), (0, 0)), Ok(()));
-        assert!(revisions.add("n1", PeerId(1), (6, 2)).is_err());
-        assert!(revisions.add("n1", PeerId(1), (8, 1)).is_err());
+        let mut checker = RevisionChecker::default();
+        assert_eq!(checker.record_and_check("n1", PeerId(1), (7, 2)), Ok(()));
+        assert_eq!(checker.record_and_check("n1", PeerId(2), (0, 0)), Ok(()));
+        assert!(checker.record_and_check("n1", PeerId(1), (6, 2)).is_err());
+        assert!(checker.record_and_check("n1", PeerId(1), (8, 1)).is_err());
     }
 }

@@ -33,14 +33,15 @@ pub struct NoOrder {
 /// One object, modelled as a register with compare-and-set. Revisions are compared only for equality here, never for
 /// order.
 #[derive(Clone)]
-struct Object;
+struct ObjectModel;
 
-/// The state of an object; `None` if it does not exist.
-type State = Option<(Revision, Content)>;
+/// The revision and content of an object; `None` if it does not exist.
+type ObjectState = Option<(Revision, Content)>;
 
-impl Model for Object {
-    /// All possible states, because a deletion without an answer may have happened or not.
-    type State = BTreeSet<State>;
+impl Model for ObjectModel {
+    /// The set of all possible states. There can be several, because a deletion without an answer may have happened or
+    /// not.
+    type State = BTreeSet<ObjectState>;
     type Op = (Request, Answer);
     type Metadata = ();
 
@@ -61,7 +62,7 @@ impl Model for Object {
 }
 
 /// The object's state after this request and answer; `None` if the answer is impossible in the state `previous`.
-fn next_state(previous: &State, request: &Request, answer: &Answer) -> Option<State> {
+fn next_state(previous: &ObjectState, request: &Request, answer: &Answer) -> Option<ObjectState> {
     let is_at_revision = |base: Revision| {
         previous
             .as_ref()
@@ -84,20 +85,20 @@ fn next_state(previous: &State, request: &Request, answer: &Answer) -> Option<St
         }
         (
             Request::Patch {
-                member,
+                key,
                 value,
                 base,
             },
             Answer::Written(revision, written),
         ) => {
-            let has_right_base = base.is_none_or(is_at_revision);
+            let has_right_revision = base.is_none_or(is_at_revision);
             let is_patched = content.is_some_and(|content| {
                 let mut content = content.clone();
-                content.data.insert(member.clone(), value.clone());
+                content.data.insert(key.clone(), value.clone());
                 content == *written
             });
             (
-                has_right_base && is_patched,
+                has_right_revision && is_patched,
                 Some((*revision, written.clone())),
             )
         }
@@ -143,13 +144,13 @@ pub fn check(
     for name in names {
         let requests: Vec<&Operation> = operations
             .iter()
-            .filter(|operation| operation.name == name || concerns_all(operation))
+            .filter(|operation| operation.name == name || concerns_all_objects(operation))
             .collect();
-        let searched: Vec<SearchOperation<Object>> = requests
+        let search_operations: Vec<SearchOperation<ObjectModel>> = requests
             .iter()
             .filter_map(|operation| to_search_operation(operation, applied_history))
             .collect();
-        match check_operations_timeout(&searched, SEARCH_TIMEOUT) {
+        match check_operations_timeout(&search_operations, SEARCH_TIMEOUT) {
             CheckResult::Ok => counts.orders_found += 1,
             CheckResult::Unknown => counts.timed_out += 1,
             CheckResult::Illegal => {
@@ -163,7 +164,7 @@ pub fn check(
     Ok(counts)
 }
 
-fn concerns_all(operation: &Operation) -> bool {
+fn concerns_all_objects(operation: &Operation) -> bool {
     matches!(operation.request, Request::DeleteAll { .. })
 }
 
@@ -172,9 +173,9 @@ fn concerns_all(operation: &Operation) -> bool {
 fn to_search_operation(
     operation: &Operation,
     applied_history: &AppliedHistory,
-) -> Option<SearchOperation<Object>> {
-    let moment = |at: u64| i64::try_from(at).expect("the times of a run fit into an i64");
-    let (mut answer, mut returned) = (operation.answer.clone(), moment(operation.returned));
+) -> Option<SearchOperation<ObjectModel>> {
+    let to_search_time = |at: u64| i64::try_from(at).expect("the times of a run fit into an i64");
+    let (mut answer, mut returned) = (operation.answer.clone(), to_search_time(operation.returned));
     if answer == Answer::Unknown {
         returned = i64::MAX;
         match &operation.request {
@@ -186,17 +187,18 @@ fn to_search_operation(
     }
     Some(SearchOperation {
         client_id: u32::try_from(operation.client).ok(),
-        call_time: moment(operation.called),
+        call_time: to_search_time(operation.called),
         return_time: returned,
         op: (operation.request.clone(), answer),
         metadata: None,
     })
 }
 
-/// Finds the change that wrote `mark` into an object, and returns the answer that the writer would have received.
+/// Finds the change that wrote `mark` into an object, and returns the answer that the writer would have received. A
+/// mark is a text that only one request writes.
 fn find_write_answer(name: &str, mark: &str, applied_history: &AppliedHistory) -> Option<Answer> {
     let has_mark = |content: &Content| content.data.values().any(|value| value == mark);
-    let mut changes = applied_history.all().filter(|change| change.name == name);
+    let mut changes = applied_history.all_changes().filter(|change| change.name == name);
     changes.find_map(|change| {
         let written = change.current.as_ref()?;
         has_mark(&written.content)

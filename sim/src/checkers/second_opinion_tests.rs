@@ -9,6 +9,7 @@ const ONE_ORDER_FOUND: SearchCounts = SearchCounts {
     timed_out: 0,
 };
 
+/// The object `a` is created with the content "1" at revision 2, and changed to "2" at revision 3.
 fn applied_history() -> AppliedHistory {
     history_with_changes(&[
         (2, "a", None, Some("1")),
@@ -16,6 +17,7 @@ fn applied_history() -> AppliedHistory {
     ])
 }
 
+/// The request that creates `a`. It is sent at moment 1 and answered at moment 8.
 fn create() -> Operation {
     let request = Request::Create {
         content: content("1"),
@@ -23,6 +25,8 @@ fn create() -> Operation {
     operation("a", 1, 8, request, Answer::Written(2, content("1")))
 }
 
+/// A request that changes `a` to "2" if it is at revision 2. `called` and `returned` are the moments of request and
+/// answer.
 fn update(called: u64, returned: u64, answer: Answer) -> Operation {
     let request = Request::Update {
         content: content("2"),
@@ -50,15 +54,15 @@ fn overlapping_requests_may_take_effect_in_any_order() {
 }
 
 #[test]
-fn a_stale_read_and_a_lost_update_are_not_linearizable() {
-    let stale = [
+fn a_stale_read_and_a_lost_write_are_not_linearizable() {
+    let stale_read = [
         create(),
         update(9, 10, Answer::Written(3, content("2"))),
         get(11, 12, Answer::Found(2, content("1"))),
     ];
-    assert!(check(&stale, &applied_history()).is_err());
-    let lost = [create(), get(9, 10, Answer::Missing)];
-    assert!(check(&lost, &applied_history()).is_err());
+    assert!(check(&stale_read, &applied_history()).is_err());
+    let lost_write = [create(), get(9, 10, Answer::Missing)];
+    assert!(check(&lost_write, &applied_history()).is_err());
 }
 
 #[test]
@@ -73,11 +77,11 @@ fn a_deletion_without_an_answer_may_have_happened_or_not() {
         get(13, 14, Answer::Missing),
     ];
     assert_eq!(check(&history, &applied_history), Ok(ONE_ORDER_FOUND));
-    let undone = [
+    let found_after_missing = [
         create(),
         delete,
         get(11, 12, Answer::Missing),
         get(13, 14, found()),
     ];
-    assert!(check(&undone, &applied_history).is_err());
+    assert!(check(&found_after_missing, &applied_history).is_err());
 }

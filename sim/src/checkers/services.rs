@@ -25,7 +25,7 @@ const STEPS_PER_CHECK: u64 = 20;
 
 /// The wrong rules of each node, and since when they are wrong.
 #[derive(Debug, Default)]
-pub struct Services {
+pub struct ServiceChecker {
     steps: u64,
     wrong_since: BTreeMap<WrongRule, Duration>,
 }
@@ -37,34 +37,42 @@ struct WrongRule {
     /// The leader's term. The time limit starts again with each new leader.
     term: Term,
     pod: IpAddr,
-    /// True if the pod is gone but gets connections; false if it is ready but gets none.
-    gone: bool,
+    problem: Problem,
+}
+
+/// What is wrong with a node's rules for a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Problem {
+    /// The pod is ready, but gets no connections.
+    Missing,
+    /// The pod is gone, but gets connections.
+    Stale,
 }
 
 /// A node's rules have been wrong for too long.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{node} sends {} pod {pod}, for {seconds} s", if *gone { "connections to the dead" } else { "no connections to the ready" })]
-pub struct Outdated {
+#[error("{node} sends {} pod {pod}, for {seconds} s", if *problem == Problem::Stale { "connections to the dead" } else { "no connections to the ready" })]
+pub struct OutdatedRule {
     /// The node.
     pub node: String,
     /// The pod's address.
     pub pod: IpAddr,
-    /// True if the pod is gone; false if it is ready and gets no connections.
-    pub gone: bool,
+    /// What is wrong.
+    pub problem: Problem,
     /// How long the rules have been wrong.
     pub seconds: u64,
 }
 
-impl Services {
+impl ServiceChecker {
     /// Compares all nodes' rules with the pods. Returns the number of correct endpoints.
-    pub fn observe(&mut self, world: &World) -> Result<u64, Outdated> {
+    pub fn observe(&mut self, world: &World) -> Result<u64, OutdatedRule> {
         self.steps += 1;
         if !self.steps.is_multiple_of(STEPS_PER_CHECK) {
             return Ok(0);
         }
         let views = world.cluster_views();
-        let leader = views.values().filter(|view| view.soft_state.leads);
-        let Some(leader) = leader.max_by_key(|view| view.soft_state.term) else {
+        let leaders = views.values().filter(|view| view.soft_state.leads);
+        let Some(leader) = leaders.max_by_key(|view| view.soft_state.term) else {
             self.wrong_since.clear();
             return Ok(0);
         };
@@ -77,58 +85,59 @@ impl Services {
             .into_iter()
             .filter(|pod| running_pods.contains(pod))
             .collect();
-        let (mut wrong, mut correct_count) = (BTreeSet::new(), 0);
+        let (mut wrong_rules, mut correct_count) = (BTreeSet::new(), 0);
         for (node, view) in &views {
             let machine = world.machine(node);
             let state = &view.soft_state;
-            // A node that cannot answer still receives heartbeats, but the leader sends it no entries.
+            // A node that cannot answer may still receive heartbeats and know its leader. But it gets no entries, so it
+            // cannot update its rules.
             let is_unreachable =
                 machine.pause_switch().is_paused() || world.quiet_period().is_silenced(node);
             if state.leader.is_none() || state.term != term || is_unreachable {
                 continue;
             }
             let endpoints = machine.endpoints();
-            let gone = endpoints.iter().filter(|pod| !running_pods.contains(*pod));
-            let is_reached =
+            let stale = endpoints.iter().filter(|pod| !running_pods.contains(*pod));
+            let can_reach =
                 |pod: &&IpAddr| endpoints.contains(pod) && has_route(world, node, **pod);
-            let missing = expected_pods.iter().filter(|pod| !is_reached(pod));
-            let wrong_rule = |pod: &IpAddr, gone| WrongRule {
+            let missing = expected_pods.iter().filter(|pod| !can_reach(pod));
+            let wrong_rule = |pod: &IpAddr, problem| WrongRule {
                 node: node.clone(),
                 term,
                 pod: *pod,
-                gone,
+                problem,
             };
-            let before = wrong.len();
-            wrong.extend(gone.map(|pod| wrong_rule(pod, true)));
-            correct_count += (endpoints.len() - (wrong.len() - before)) as u64;
-            wrong.extend(missing.map(|pod| wrong_rule(pod, false)));
+            let count_before = wrong_rules.len();
+            wrong_rules.extend(stale.map(|pod| wrong_rule(pod, Problem::Stale)));
+            let stale_count = wrong_rules.len() - count_before;
+            correct_count += (endpoints.len() - stale_count) as u64;
+            wrong_rules.extend(missing.map(|pod| wrong_rule(pod, Problem::Missing)));
         }
-        self.check_durations(wrong, world.elapsed())?;
+        self.check_durations(wrong_rules, world.elapsed())?;
         Ok(correct_count)
     }
 
+    /// Records since when each rule has been wrong, and fails if a rule has been wrong for too long.
     fn check_durations(
         &mut self,
-        wrong: BTreeSet<WrongRule>,
+        wrong_rules: BTreeSet<WrongRule>,
         now: Duration,
-    ) -> Result<(), Outdated> {
+    ) -> Result<(), OutdatedRule> {
         self.wrong_since
-            .retain(|earlier, _| wrong.contains(earlier));
-        for rule in wrong {
+            .retain(|earlier, _| wrong_rules.contains(earlier));
+        for rule in wrong_rules {
             let since = *self.wrong_since.entry(rule.clone()).or_insert(now);
-            let lasted = now.saturating_sub(since);
-            if lasted
-                > if rule.gone {
-                    STALE_ENDPOINT_TIMEOUT
-                } else {
-                    MISSING_ENDPOINT_TIMEOUT
-                }
-            {
-                return Err(Outdated {
+            let wrong_for = now.saturating_sub(since);
+            let timeout = match rule.problem {
+                Problem::Stale => STALE_ENDPOINT_TIMEOUT,
+                Problem::Missing => MISSING_ENDPOINT_TIMEOUT,
+            };
+            if wrong_for > timeout {
+                return Err(OutdatedRule {
                     node: rule.node,
                     pod: rule.pod,
-                    gone: rule.gone,
-                    seconds: lasted.as_secs(),
+                    problem: rule.problem,
+                    seconds: wrong_for.as_secs(),
                 });
             }
         }
@@ -136,13 +145,14 @@ impl Services {
     }
 }
 
-/// Whether packets from a node arrive at the machine that has this pod. Always true if machines have no addresses.
+/// Whether packets from a node arrive at the machine that has this pod. In runs whose machines have no IP addresses, no
+/// route is needed.
 pub fn has_route(world: &World, node: &str, pod: IpAddr) -> bool {
     let has_pod = |name: &&str| world.machine(name).addresses().contains(&pod);
-    let leads_to = |name: &str| {
+    let has_route_to = |name: &str| {
         name == node || world.machine(node).route_to(pod) == world.plan().address(name)
     };
-    world.machines().filter(has_pod).any(leads_to)
+    world.machines().filter(has_pod).any(has_route_to)
 }
 
 /// The addresses of all ready pods behind Services.
@@ -168,41 +178,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dead_pod_may_get_connections_only_for_a_limited_time() {
-        let mut services = Services::default();
-        let wrong = |term, gone| {
+    fn a_rule_may_be_wrong_only_for_a_limited_time() {
+        let mut checker = ServiceChecker::default();
+        let (stale, missing) = (Problem::Stale, Problem::Missing);
+        let wrong_rules = |term, problem| {
             let pod = IpAddr::from([10, 42, 0, 2]);
             let node = "n1".to_owned();
             BTreeSet::from([WrongRule {
                 node,
                 term,
                 pod,
-                gone,
+                problem,
             }])
         };
         let at = Duration::from_secs;
-        assert_eq!(services.check_durations(wrong(1, true), at(10)), Ok(()));
-        assert_eq!(services.check_durations(wrong(1, true), at(30)), Ok(()));
+        assert_eq!(checker.check_durations(wrong_rules(1, stale), at(10)), Ok(()));
+        assert_eq!(checker.check_durations(wrong_rules(1, stale), at(30)), Ok(()));
         assert_eq!(
-            services.check_durations(wrong(2, true), at(31)),
+            checker.check_durations(wrong_rules(2, stale), at(31)),
             Ok(()),
             "a new leader should restart the time limit"
         );
-        assert_eq!(services.check_durations(wrong(2, true), at(51)), Ok(()));
-        assert!(
-            services
-                .check_durations(wrong(2, true), at(52))
-                .unwrap_err()
-                .gone
-        );
-        assert_eq!(services.check_durations(wrong(2, false), at(60)), Ok(()));
-        assert_eq!(services.check_durations(BTreeSet::new(), at(64)), Ok(()));
-        assert_eq!(services.check_durations(wrong(2, false), at(66)), Ok(()));
-        assert!(
-            !services
-                .check_durations(wrong(2, false), at(72))
-                .unwrap_err()
-                .gone
-        );
+        assert_eq!(checker.check_durations(wrong_rules(2, stale), at(51)), Ok(()));
+        let verdict = checker.check_durations(wrong_rules(2, stale), at(52));
+        assert_eq!(verdict.unwrap_err().problem, stale);
+        assert_eq!(checker.check_durations(wrong_rules(2, missing), at(60)), Ok(()));
+        assert_eq!(checker.check_durations(BTreeSet::new(), at(64)), Ok(()));
+        assert_eq!(checker.check_durations(wrong_rules(2, missing), at(66)), Ok(()));
+        let verdict = checker.check_durations(wrong_rules(2, missing), at(72));
+        assert_eq!(verdict.unwrap_err().problem, missing);
     }
 }

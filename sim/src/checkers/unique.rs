@@ -10,18 +10,18 @@ use kagero::agent::PodRef;
 
 use crate::world::World;
 
-/// Namespace and name.
-pub type Name = (String, String);
+/// A pod's namespace and name.
+pub type PodName = (String, String);
 
-/// Where unique pods ran.
+/// Remembers where unique pods ran, and why they ended.
 #[derive(Debug, Default)]
-pub struct Unique {
+pub struct UniquePodChecker {
     /// The machine on which each pod was last seen running.
-    last_machine: BTreeMap<Name, String>,
+    last_machine: BTreeMap<PodName, String>,
     /// Pods that were stopped by their node although the leader still wanted them, and that have not started again.
-    stopped: BTreeSet<Name>,
+    stopped: BTreeSet<PodName>,
     /// Pods that ended because their machine was lost.
-    lost: BTreeSet<Name>,
+    lost: BTreeSet<PodName>,
 }
 
 /// A unique pod runs on two machines.
@@ -38,12 +38,13 @@ pub struct RunsTwice {
     pub second: String,
 }
 
-impl Unique {
-    /// Checks the running containers. Returns coverage counters for pods that ended and run again.
+impl UniquePodChecker {
+    /// Checks the running containers. Returns the name of a coverage counter for each pod that had ended and now runs
+    /// again.
     pub fn observe(&mut self, world: &World) -> Result<Vec<&'static str>, RunsTwice> {
         let machines = world.machines().map(|name| (name, world.machine(name)));
-        let running: Vec<(&str, Vec<Name>)> = machines
-            .map(|(name, machine)| (name, machine.running_unique()))
+        let running: Vec<(&str, Vec<PodName>)> = machines
+            .map(|(name, machine)| (name, machine.running_unique_pods()))
             .filter(|(_, pods)| !pods.is_empty())
             .collect();
         self.check_running(&running)
@@ -56,15 +57,16 @@ impl Unique {
     }
 
     /// Records the unique pods that were lost with their machine.
-    pub fn on_loss(&mut self, pods: Vec<Name>) {
+    pub fn on_loss(&mut self, pods: Vec<PodName>) {
         self.lost.extend(pods);
     }
 
+    /// `running` lists machines, each with the unique pod of every container that runs there.
     fn check_running(
         &mut self,
-        running: &[(&str, Vec<Name>)],
+        running: &[(&str, Vec<PodName>)],
     ) -> Result<Vec<&'static str>, RunsTwice> {
-        let mut machine_by_pod: BTreeMap<&Name, &str> = BTreeMap::new();
+        let mut machine_by_pod: BTreeMap<&PodName, &str> = BTreeMap::new();
         let mut counters = Vec::new();
         for (machine, pods) in running {
             for pod in pods {
@@ -82,11 +84,11 @@ impl Unique {
             }
         }
         for (pod, machine) in machine_by_pod {
-            let last = self.last_machine.get(pod);
-            if last.is_some_and(|last| last == machine) && !self.stopped.contains(pod) {
+            let previous_machine = self.last_machine.get(pod);
+            if previous_machine.is_some_and(|previous_machine| previous_machine == machine) && !self.stopped.contains(pod) {
                 continue;
             }
-            let has_moved = last.is_some_and(|last| last != machine);
+            let has_moved = previous_machine.is_some_and(|previous_machine| previous_machine != machine);
             let (was_stopped, was_lost) = (self.stopped.remove(pod), self.lost.remove(pod));
             match (has_moved, was_stopped, was_lost) {
                 (true, true, _) => counters.push("unique: replaced after its node had stopped it"),
@@ -104,32 +106,32 @@ impl Unique {
 mod tests {
     use super::*;
 
-    fn pod(name: &str) -> Name {
+    fn pod(name: &str) -> PodName {
         ("default".to_owned(), name.to_owned())
     }
 
     #[test]
     fn unique_pod_that_runs_twice_is_found() {
-        let mut unique = Unique::default();
-        let both = [("n1", vec![pod("db-0")]), ("n2", vec![pod("db-1")])];
-        assert_eq!(unique.check_running(&both), Ok(Vec::new()));
-        let twice = [
+        let mut unique = UniquePodChecker::default();
+        let different_pods = [("n1", vec![pod("db-0")]), ("n2", vec![pod("db-1")])];
+        assert_eq!(unique.check_running(&different_pods), Ok(Vec::new()));
+        let same_pod_twice = [
             ("n1", vec![pod("db-0")]),
             ("n2", vec![pod("db-1"), pod("db-0")]),
         ];
-        let found = RunsTwice {
+        let expected = RunsTwice {
             namespace: "default".to_owned(),
             name: "db-0".to_owned(),
             first: "n1".to_owned(),
             second: "n2".to_owned(),
         };
-        assert_eq!(unique.check_running(&twice), Err(found));
-        let other = ("else".to_owned(), "db-0".to_owned());
-        let namespaces = [("n1", vec![pod("db-0")]), ("n2", vec![other])];
-        assert_eq!(unique.check_running(&namespaces), Ok(Vec::new()));
-        let containers = [("n1", vec![pod("db-0"), pod("db-0")])];
+        assert_eq!(unique.check_running(&same_pod_twice), Err(expected));
+        let other_namespace = ("else".to_owned(), "db-0".to_owned());
+        let two_namespaces = [("n1", vec![pod("db-0")]), ("n2", vec![other_namespace])];
+        assert_eq!(unique.check_running(&two_namespaces), Ok(Vec::new()));
+        let two_containers = [("n1", vec![pod("db-0"), pod("db-0")])];
         assert_eq!(
-            unique.check_running(&containers),
+            unique.check_running(&two_containers),
             Ok(Vec::new()),
             "one pod may have two containers"
         );
@@ -137,20 +139,20 @@ mod tests {
 
     #[test]
     fn the_reason_of_each_restart_is_counted() {
-        let stop = PodRef {
+        let pod_ref = PodRef {
             namespace: "default".to_owned(),
             name: "db-0".to_owned(),
             uid: "u".to_owned(),
             unique: true,
         };
-        let mut unique = Unique::default();
+        let mut unique = UniquePodChecker::default();
         let running_on = |machine: &'static str| [(machine, vec![pod("db-0")])];
         unique.check_running(&running_on("n1")).unwrap();
-        unique.on_stop(&stop);
+        unique.on_stop(&pod_ref);
         assert_eq!(unique.check_running(&[]), Ok(Vec::new()));
-        let again = "unique: started again where it was stopped";
-        assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![again]));
-        unique.on_stop(&stop);
+        let restarted = "unique: started again where it was stopped";
+        assert_eq!(unique.check_running(&running_on("n1")), Ok(vec![restarted]));
+        unique.on_stop(&pod_ref);
         let replaced = "unique: replaced after its node had stopped it";
         assert_eq!(unique.check_running(&running_on("n2")), Ok(vec![replaced]));
         assert_eq!(

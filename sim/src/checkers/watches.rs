@@ -1,27 +1,27 @@
 //! Checks all events that watchers received against etcd's guarantees for watches, as far as the Kubernetes protocol
 //! can express these guarantees.
 //!
-//! A watch (a [`Chain`]) may continue over several connections (each a [`Leg`]). Together, the connections must deliver
-//! exactly the selected changes since the watch began, each once and in order. This must hold whatever happens to
-//! leaders, nodes and histories. A violation is reported under etcd's name for the guarantee (etcd.io/docs, KV API
-//! guarantees, watch APIs):
+//! A [`Watch`] may continue over several [`Connection`]s. Together, the connections must deliver exactly the selected
+//! changes since the watch began, each once and in order. This must hold even if leaders change, nodes die and old
+//! changes are compacted. A violation is reported under etcd's name for the guarantee (etcd.io/docs, KV API guarantees,
+//! watch APIs):
 //!
 //! - Ordered, Unique, Atomic, Reliable: changes come in order of revision; none comes twice; those of one revision come
 //!   together; none is missing.
 //! - Resumable: a connection that begins after a revision continues without a gap, at any node. 410 Gone is a correct
-//!   answer too: it ends the chain and the watcher starts a new one, so compaction during a run is checked as well.
-//! - Bookmarkable: after a bookmark for a revision, no change of that revision or an earlier one comes.
-//! - Filter: only selected objects come. An object that starts to match the selector is ADDED, one that stops matching
-//!   is DELETED.
-//! - IsCreate: ADDED comes only for objects that did not exist, or did not match, before.
+//!   answer too: it ends the watch and the watcher starts a new one, so compaction during a run is checked as well.
+//! - Bookmarkable: after a bookmark for a revision, no change of that revision or an earlier one is sent.
+//! - Filter: only selected objects are sent. An object that starts to match the selector is ADDED. An object that
+//!   stops matching is DELETED.
+//! - IsCreate: ADDED is sent only for objects that did not exist, or did not match, before.
 //! - PrevKV: can be checked only for DELETED, because Kubernetes sends the previous object only there.
 
 use kagero::store::Revision;
 
 use std::collections::BTreeMap;
 
-use crate::history::applied::{AppliedHistory, Change, Content, State};
-use crate::history::{Chain, Leg, Line, Position};
+use crate::history::applied::{AppliedHistory, Change, Content, ObjectState};
+use crate::history::{Watch, Connection, WatchEvent, WatcherPosition};
 
 /// One of etcd's guarantees for watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +44,12 @@ pub enum Guarantee {
     "watch promise {guarantee:?} broken: watcher {watcher} (selector {selector:?}) at {node}, line {number} of a \
      connection from {after:?}: sent {sent:?}, expected {expected:?}"
 )]
-pub struct Broken {
+pub struct BrokenGuarantee {
     /// The guarantee.
     pub guarantee: Guarantee,
     /// Number of the watcher.
     pub watcher: usize,
-    /// The watcher's selector.
+    /// The watcher's selector: the key and value of a label.
     pub selector: Option<(String, String)>,
     /// The node that sent the event.
     pub node: String,
@@ -57,29 +57,29 @@ pub struct Broken {
     pub after: Option<Revision>,
     /// The position of the event in the connection, from 1.
     pub number: usize,
-    /// The event.
-    pub sent: Line,
+    /// The event that the node sent.
+    pub sent: WatchEvent,
     /// The event that should have come.
-    pub expected: Option<Line>,
+    pub expected: Option<WatchEvent>,
 }
 
-/// Checks all chains; returns the number of events.
-pub fn check(chains: &[Chain], applied_history: &AppliedHistory) -> Result<usize, Box<Broken>> {
-    let mut lines = 0;
-    for chain in chains {
-        lines += ChainChecker::new(chain, applied_history).check()?;
+/// Checks all watches; returns the number of events.
+pub fn check(watches: &[Watch], applied_history: &AppliedHistory) -> Result<usize, Box<BrokenGuarantee>> {
+    let mut event_count = 0;
+    for watch in watches {
+        event_count += WatchChecker::new(watch, applied_history).check()?;
     }
-    Ok(lines)
+    Ok(event_count)
 }
 
 /// Whether each watcher has received the last change that it selects.
 pub fn have_caught_up(
     applied_history: &AppliedHistory,
-    positions: &BTreeMap<usize, Position>,
+    positions: &BTreeMap<usize, WatcherPosition>,
 ) -> bool {
-    positions.values().all(|Position { selector, revision }| {
-        let mut missed = applied_history.changes(*revision, applied_history.newest());
-        missed.all(|change| expected_event(change, selector.as_ref()).is_none())
+    positions.values().all(|WatcherPosition { selector, revision }| {
+        let mut missed_changes = applied_history.changes(*revision, applied_history.newest());
+        missed_changes.all(|change| expected_event(change, selector.as_ref()).is_none())
     })
 }
 
@@ -88,11 +88,11 @@ fn selects(selector: Option<&(String, String)>, content: &Content) -> bool {
 }
 
 /// The event that a watcher should receive for a change, if any.
-fn expected_event(change: &Change, selector: Option<&(String, String)>) -> Option<Line> {
-    let selected = |state: &&State| selects(selector, &state.content);
+fn expected_event(change: &Change, selector: Option<&(String, String)>) -> Option<WatchEvent> {
+    let selected = |state: &&ObjectState| selects(selector, &state.content);
     let previous = change.previous.as_ref().filter(selected);
     let current = change.current.as_ref().filter(selected);
-    let make = |kind: fn(String, Revision, Content) -> Line, state: &State| {
+    let make_event = |kind: fn(String, Revision, Content) -> WatchEvent, state: &ObjectState| {
         kind(
             change.name.clone(),
             change.revision,
@@ -101,147 +101,149 @@ fn expected_event(change: &Change, selector: Option<&(String, String)>) -> Optio
     };
     match (previous, current) {
         (None, None) => None,
-        (None, Some(current)) => Some(make(Line::Added, current)),
-        (Some(_), Some(current)) => Some(make(Line::Modified, current)),
-        (Some(previous), None) => Some(make(Line::Deleted, previous)),
+        (None, Some(current)) => Some(make_event(WatchEvent::Added, current)),
+        (Some(_), Some(current)) => Some(make_event(WatchEvent::Modified, current)),
+        (Some(previous), None) => Some(make_event(WatchEvent::Deleted, previous)),
     }
 }
 
-fn name_and_revision(line: &Line) -> (Option<&str>, Revision) {
-    match line {
-        Line::Added(name, revision, _)
-        | Line::Modified(name, revision, _)
-        | Line::Deleted(name, revision, _) => (Some(name), *revision),
-        Line::Bookmark(revision) | Line::InitialEnd(revision) => (None, *revision),
+fn name_and_revision(event: &WatchEvent) -> (Option<&str>, Revision) {
+    match event {
+        WatchEvent::Added(name, revision, _)
+        | WatchEvent::Modified(name, revision, _)
+        | WatchEvent::Deleted(name, revision, _) => (Some(name), *revision),
+        WatchEvent::Bookmark(revision) | WatchEvent::InitialEnd(revision) => (None, *revision),
     }
 }
 
-struct ChainChecker<'a> {
-    chain: &'a Chain,
+struct WatchChecker<'a> {
+    watch: &'a Watch,
     applied_history: &'a AppliedHistory,
-    /// All events that should come after the chain's beginning, in order.
-    expected: Vec<Line>,
+    /// All events that should come after the watch's beginning, in order.
+    expected: Vec<WatchEvent>,
     /// How many of the expected events have arrived.
-    sent: usize,
+    received_count: usize,
     /// The highest revision that the watcher received. Before the first event, the revision after which the watch
     /// began.
     position: Revision,
 }
 
-impl<'a> ChainChecker<'a> {
-    fn new(chain: &'a Chain, applied_history: &'a AppliedHistory) -> Self {
+impl<'a> WatchChecker<'a> {
+    fn new(watch: &'a Watch, applied_history: &'a AppliedHistory) -> Self {
         Self {
-            chain,
+            watch,
             applied_history,
             expected: Vec::new(),
-            sent: 0,
+            received_count: 0,
             position: 0,
         }
     }
 
-    fn check(mut self) -> Result<usize, Box<Broken>> {
-        let mut lines = 0;
+    fn check(mut self) -> Result<usize, Box<BrokenGuarantee>> {
+        let mut event_count = 0;
         let mut has_begun = false;
-        for leg in &self.chain.legs {
-            let mut initial = Vec::new();
-            for (index, line) in leg.lines.iter().enumerate() {
-                lines += 1;
-                let wrong = |guarantee, expected| self.wrong(leg, index, guarantee, expected);
-                match (leg.after, line) {
+        for connection in &self.watch.connections {
+            let mut initial_events = Vec::new();
+            for (index, event) in connection.events.iter().enumerate() {
+                event_count += 1;
+                let violation = |guarantee, expected| self.violation(connection, index, guarantee, expected);
+                match (connection.after, event) {
                     (Some(after), _) if !has_begun => {
                         self.begin(after);
                         has_begun = true;
                     }
-                    (None, Line::Added(..)) if !has_begun => {
-                        initial.push(line);
+                    (None, WatchEvent::Added(..)) if !has_begun => {
+                        initial_events.push(event);
                         continue;
                     }
-                    (None, Line::InitialEnd(revision)) if !has_begun => {
-                        self.check_initial(*revision, &initial)
-                            .map_err(|(guarantee, expected)| wrong(guarantee, expected))?;
+                    (None, WatchEvent::InitialEnd(revision)) if !has_begun => {
+                        self.check_initial_events(*revision, &initial_events)
+                            .map_err(|(guarantee, expected)| violation(guarantee, expected))?;
                         self.begin(*revision);
                         has_begun = true;
                         continue;
                     }
-                    (None, _) if !has_begun => return Err(wrong(Guarantee::IsCreate, None)),
+                    (None, _) if !has_begun => return Err(violation(Guarantee::IsCreate, None)),
                     _ => {}
                 }
-                self.check_event(line, index == 0)
-                    .map_err(|(guarantee, expected)| self.wrong(leg, index, guarantee, expected))?;
+                self.check_event(event, index == 0)
+                    .map_err(|(guarantee, expected)| self.violation(connection, index, guarantee, expected))?;
             }
         }
-        Ok(lines)
+        Ok(event_count)
     }
 
-    fn wrong(
+    fn violation(
         &self,
-        leg: &Leg,
+        connection: &Connection,
         index: usize,
         guarantee: Guarantee,
-        expected: Option<Line>,
-    ) -> Box<Broken> {
-        Box::new(Broken {
+        expected: Option<WatchEvent>,
+    ) -> Box<BrokenGuarantee> {
+        Box::new(BrokenGuarantee {
             guarantee,
-            watcher: self.chain.watcher,
-            selector: self.chain.selector.clone(),
-            node: leg.node.clone(),
-            after: leg.after,
+            watcher: self.watch.watcher,
+            selector: self.watch.selector.clone(),
+            node: connection.node.clone(),
+            after: connection.after,
             number: index + 1,
-            sent: leg.lines[index].clone(),
+            sent: connection.events[index].clone(),
             expected,
         })
     }
 
+    /// Computes the expected events for a watch that begins after this revision.
     fn begin(&mut self, after: Revision) {
         let changes = self
             .applied_history
             .changes(after, self.applied_history.newest());
-        let selector = self.chain.selector.as_ref();
+        let selector = self.watch.selector.as_ref();
         self.expected = changes
             .filter_map(|change| expected_event(change, selector))
             .collect();
         self.position = after;
     }
 
+    /// Checks the next event. An error names the violated guarantee, and the event that was expected.
     fn check_event(
         &mut self,
-        line: &Line,
-        is_first: bool,
-    ) -> Result<(), (Guarantee, Option<Line>)> {
-        let expected = self.expected.get(self.sent);
-        let (_, revision) = name_and_revision(line);
-        if let Line::Bookmark(_) | Line::InitialEnd(_) = line {
-            let missed = expected.filter(|expected| name_and_revision(expected).1 <= revision);
-            if missed.is_some() || revision < self.position {
-                return Err((Guarantee::Bookmarkable, missed.cloned()));
+        event: &WatchEvent,
+        is_first_of_connection: bool,
+    ) -> Result<(), (Guarantee, Option<WatchEvent>)> {
+        let expected = self.expected.get(self.received_count);
+        let (_, revision) = name_and_revision(event);
+        if let WatchEvent::Bookmark(_) | WatchEvent::InitialEnd(_) = event {
+            let missed_event = expected.filter(|expected| name_and_revision(expected).1 <= revision);
+            if missed_event.is_some() || revision < self.position {
+                return Err((Guarantee::Bookmarkable, missed_event.cloned()));
             }
-        } else if expected == Some(line) {
-            self.sent += 1;
+        } else if expected == Some(event) {
+            self.received_count += 1;
         } else {
-            return Err((self.violated_guarantee(line, is_first), expected.cloned()));
+            return Err((self.violated_guarantee(event, is_first_of_connection), expected.cloned()));
         }
         self.position = revision;
         Ok(())
     }
 
     /// The guarantee that a wrong event violates.
-    fn violated_guarantee(&self, line: &Line, is_first: bool) -> Guarantee {
-        let (name, revision) = name_and_revision(line);
-        let is_same_change = |expected: &&Line| name_and_revision(expected) == (name, revision);
-        if self.expected[..self.sent].iter().any(|sent| sent == line) {
+    fn violated_guarantee(&self, event: &WatchEvent, is_first_of_connection: bool) -> Guarantee {
+        let (name, revision) = name_and_revision(event);
+        let is_same_change = |expected: &&WatchEvent| name_and_revision(expected) == (name, revision);
+        if self.expected[..self.received_count].iter().any(|sent| sent == event) {
             return Guarantee::Unique;
         }
         if revision < self.position {
             return Guarantee::Ordered;
         }
         match (
-            self.expected[self.sent..].iter().find(is_same_change),
-            self.expected.get(self.sent),
+            self.expected[self.received_count..].iter().find(is_same_change),
+            self.expected.get(self.received_count),
         ) {
             (None, _) => Guarantee::Filter,
-            (Some(expected), Some(next)) if expected == next => match (expected, line) {
-                (Line::Deleted(..), Line::Deleted(..)) => Guarantee::PrevKv,
-                (Line::Added(..), Line::Added(..)) | (Line::Modified(..), Line::Modified(..)) => {
+            (Some(expected), Some(next)) if expected == next => match (expected, event) {
+                (WatchEvent::Deleted(..), WatchEvent::Deleted(..)) => Guarantee::PrevKv,
+                (WatchEvent::Added(..), WatchEvent::Added(..)) | (WatchEvent::Modified(..), WatchEvent::Modified(..)) => {
                     Guarantee::Reliable
                 }
                 _ => Guarantee::IsCreate,
@@ -249,26 +251,26 @@ impl<'a> ChainChecker<'a> {
             (Some(_), Some(next)) if name_and_revision(next).1 == self.position => {
                 Guarantee::Atomic
             }
-            (Some(_), _) if is_first => Guarantee::Resumable,
+            (Some(_), _) if is_first_of_connection => Guarantee::Resumable,
             (Some(_), _) => Guarantee::Reliable,
         }
     }
 
-    /// Checks that the initial objects are those of a single revision.
-    fn check_initial(
+    /// Checks that the initial events contain exactly the selected objects that existed at `revision`.
+    fn check_initial_events(
         &self,
         revision: Revision,
-        sent: &[&Line],
-    ) -> Result<(), (Guarantee, Option<Line>)> {
-        let objects = self.applied_history.at(revision);
-        let selector = self.chain.selector.as_ref();
+        sent: &[&WatchEvent],
+    ) -> Result<(), (Guarantee, Option<WatchEvent>)> {
+        let objects = self.applied_history.objects_at(revision);
+        let selector = self.watch.selector.as_ref();
         let selected = objects
             .iter()
             .filter(|(_, state)| selects(selector, &state.content));
-        let expected: Vec<Line> = selected
+        let expected: Vec<WatchEvent> = selected
             .map(|(name, state)| {
                 let content = (*state.content).clone();
-                Line::Added((*name).to_owned(), state.revision, content)
+                WatchEvent::Added((*name).to_owned(), state.revision, content)
             })
             .collect();
         if let Some(expected) = expected.iter().find(|expected| !sent.contains(expected)) {

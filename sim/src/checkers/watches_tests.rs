@@ -1,9 +1,10 @@
-//! One wrong chain for each guarantee.
+//! Tests of the watch checker: it must accept correct watches, and name the guarantee that a wrong watch violates.
 
 use super::super::fixtures::{content, history_with_changes};
 use super::*;
 
-/// `a` and `b` are created, both are deleted in one revision, then `a` is created again and changed.
+/// `a` and `b` are created, both are deleted in one revision, then `a` is created again and changed. The text "left" or
+/// "right" is an object's content, and also the value of its label `side`.
 fn applied_history() -> AppliedHistory {
     history_with_changes(&[
         (2, "a", None, Some("left")),
@@ -15,20 +16,20 @@ fn applied_history() -> AppliedHistory {
     ])
 }
 
-fn added(name: &str, revision: Revision, mark: &str) -> Line {
-    Line::Added(name.to_owned(), revision, content(mark))
+fn added(name: &str, revision: Revision, side: &str) -> WatchEvent {
+    WatchEvent::Added(name.to_owned(), revision, content(side))
 }
 
-fn modified(name: &str, revision: Revision, mark: &str) -> Line {
-    Line::Modified(name.to_owned(), revision, content(mark))
+fn modified(name: &str, revision: Revision, side: &str) -> WatchEvent {
+    WatchEvent::Modified(name.to_owned(), revision, content(side))
 }
 
-fn deleted(name: &str, revision: Revision, mark: &str) -> Line {
-    Line::Deleted(name.to_owned(), revision, content(mark))
+fn deleted(name: &str, revision: Revision, side: &str) -> WatchEvent {
+    WatchEvent::Deleted(name.to_owned(), revision, content(side))
 }
 
 /// All events after revision 1 for a watcher without a selector.
-fn all_events() -> Vec<Line> {
+fn all_events() -> Vec<WatchEvent> {
     vec![
         added("a", 2, "left"),
         added("b", 3, "right"),
@@ -39,127 +40,127 @@ fn all_events() -> Vec<Line> {
     ]
 }
 
-fn leg(after: Option<Revision>, lines: Vec<Line>) -> Leg {
+fn connection(after: Option<Revision>, events: Vec<WatchEvent>) -> Connection {
     let node = "n1".to_owned();
-    Leg {
+    Connection {
         node,
         after,
-        lines,
-        gone: None,
+        events,
+        compacted_up_to: None,
     }
 }
 
-fn violated_by_legs(selector: Option<&str>, legs: Vec<Leg>) -> Option<Guarantee> {
-    let chain = Chain {
+fn violated_by_connections(selector: Option<&str>, connections: Vec<Connection>) -> Option<Guarantee> {
+    let watch = Watch {
         watcher: 0,
         selector: selector.map(|value| ("side".to_owned(), value.to_owned())),
-        legs,
+        connections,
     };
-    check(&[chain], &applied_history())
+    check(&[watch], &applied_history())
         .err()
         .map(|broken| broken.guarantee)
 }
 
-fn violated_by_events(lines: Vec<Line>) -> Option<Guarantee> {
-    violated_by_legs(None, vec![leg(Some(1), lines)])
+fn violated_by_events(events: Vec<WatchEvent>) -> Option<Guarantee> {
+    violated_by_connections(None, vec![connection(Some(1), events)])
 }
 
 #[test]
 fn a_correct_watch_is_accepted_across_connections_and_with_selectors() {
     assert_eq!(violated_by_events(all_events()), None);
-    let (one, other) = (all_events()[..2].to_vec(), all_events()[2..].to_vec());
-    let mut marked = one;
-    marked.push(Line::Bookmark(3));
+    let mut first_part = all_events()[..2].to_vec();
+    let second_part = all_events()[2..].to_vec();
+    first_part.push(WatchEvent::Bookmark(3));
     assert_eq!(
-        violated_by_legs(None, vec![leg(Some(1), marked), leg(Some(3), other)]),
+        violated_by_connections(None, vec![connection(Some(1), first_part), connection(Some(3), second_part)]),
         None
     );
-    let left = vec![
+    let left_side_events = vec![
         added("a", 2, "left"),
         deleted("a", 4, "left"),
         added("a", 5, "left"),
         deleted("a", 6, "left"),
     ];
     assert_eq!(
-        violated_by_legs(Some("left"), vec![leg(Some(1), left)]),
+        violated_by_connections(Some("left"), vec![connection(Some(1), left_side_events)]),
         None
     );
-    let initial = vec![
+    let initial_events = vec![
         added("b", 3, "right"),
         added("a", 2, "left"),
-        Line::InitialEnd(3),
+        WatchEvent::InitialEnd(3),
     ];
-    let rest = leg(Some(3), all_events()[2..].to_vec());
-    assert_eq!(violated_by_legs(None, vec![leg(None, initial), rest]), None);
+    let rest = connection(Some(3), all_events()[2..].to_vec());
+    assert_eq!(violated_by_connections(None, vec![connection(None, initial_events), rest]), None);
 }
 
 #[test]
 fn each_violated_guarantee_is_reported_by_name() {
-    let mut lines = all_events();
-    lines.remove(1);
-    assert_eq!(violated_by_events(lines), Some(Guarantee::Reliable));
+    let mut events = all_events();
+    events.remove(1);
+    assert_eq!(violated_by_events(events), Some(Guarantee::Reliable));
 
-    let mut lines = all_events();
-    lines.insert(2, added("b", 3, "right"));
-    assert_eq!(violated_by_events(lines), Some(Guarantee::Unique));
+    let mut events = all_events();
+    events.insert(2, added("b", 3, "right"));
+    assert_eq!(violated_by_events(events), Some(Guarantee::Unique));
 
-    let lines = vec![added("b", 3, "right")];
+    let events = vec![added("b", 3, "right")];
     let backwards = vec![
-        leg(Some(2), lines),
-        leg(Some(3), vec![added("a", 2, "left")]),
+        connection(Some(2), events),
+        connection(Some(3), vec![added("a", 2, "left")]),
     ];
-    assert_eq!(violated_by_legs(None, backwards), Some(Guarantee::Ordered));
+    assert_eq!(violated_by_connections(None, backwards), Some(Guarantee::Ordered));
 
-    let mut lines = all_events();
-    lines.remove(3);
-    assert_eq!(violated_by_events(lines), Some(Guarantee::Atomic));
+    let mut events = all_events();
+    events.remove(3);
+    assert_eq!(violated_by_events(events), Some(Guarantee::Atomic));
 
     let gap = vec![
-        leg(Some(1), all_events()[..1].to_vec()),
-        leg(Some(2), all_events()[2..].to_vec()),
+        connection(Some(1), all_events()[..1].to_vec()),
+        connection(Some(2), all_events()[2..].to_vec()),
     ];
-    assert_eq!(violated_by_legs(None, gap), Some(Guarantee::Resumable));
+    assert_eq!(violated_by_connections(None, gap), Some(Guarantee::Resumable));
 
-    let lines = vec![added("a", 2, "left"), Line::Bookmark(3)];
-    assert_eq!(violated_by_events(lines), Some(Guarantee::Bookmarkable));
+    let events = vec![added("a", 2, "left"), WatchEvent::Bookmark(3)];
+    assert_eq!(violated_by_events(events), Some(Guarantee::Bookmarkable));
 
     let unselected = vec![added("a", 2, "left"), added("b", 3, "right")];
     assert_eq!(
-        violated_by_legs(Some("left"), vec![leg(Some(1), unselected)]),
+        violated_by_connections(Some("left"), vec![connection(Some(1), unselected)]),
         Some(Guarantee::Filter)
     );
 
-    let mut lines = all_events();
-    lines[0] = modified("a", 2, "left");
-    assert_eq!(violated_by_events(lines), Some(Guarantee::IsCreate));
+    let mut events = all_events();
+    events[0] = modified("a", 2, "left");
+    assert_eq!(violated_by_events(events), Some(Guarantee::IsCreate));
 
-    let mut lines = all_events();
-    lines[2] = deleted("a", 4, "right");
-    assert_eq!(violated_by_events(lines), Some(Guarantee::PrevKv));
+    let mut events = all_events();
+    events[2] = deleted("a", 4, "right");
+    assert_eq!(violated_by_events(events), Some(Guarantee::PrevKv));
 }
 
 #[test]
 fn initial_objects_that_match_no_revision_are_found() {
-    let missing = vec![added("a", 2, "left"), Line::InitialEnd(3)];
+    let missing = vec![added("a", 2, "left"), WatchEvent::InitialEnd(3)];
     assert_eq!(
-        violated_by_legs(None, vec![leg(None, missing)]),
+        violated_by_connections(None, vec![connection(None, missing)]),
         Some(Guarantee::Reliable)
     );
-    let gone = vec![added("a", 2, "left"), Line::InitialEnd(4)];
+    let already_deleted = vec![added("a", 2, "left"), WatchEvent::InitialEnd(4)];
     assert_eq!(
-        violated_by_legs(None, vec![leg(None, gone)]),
+        violated_by_connections(None, vec![connection(None, already_deleted)]),
         Some(Guarantee::Filter)
     );
 }
 
 #[test]
 fn a_watcher_that_lacks_a_selected_change_has_not_caught_up() {
-    let at = |selector: Option<&str>, revision| {
+    let positions_at = |selector: Option<&str>, revision| {
         let selector = selector.map(|value| ("side".to_owned(), value.to_owned()));
-        BTreeMap::from([(0, Position { selector, revision })])
+        BTreeMap::from([(0, WatcherPosition { selector, revision })])
     };
-    assert!(have_caught_up(&applied_history(), &at(None, 6)));
-    assert!(!have_caught_up(&applied_history(), &at(None, 5)));
-    let never = at(Some("elsewhere"), 1);
-    assert!(have_caught_up(&applied_history(), &never));
+    assert!(have_caught_up(&applied_history(), &positions_at(None, 6)));
+    assert!(!have_caught_up(&applied_history(), &positions_at(None, 5)));
+    let selects_nothing = positions_at(Some("elsewhere"), 1);
+    assert!(have_caught_up(&applied_history(), &selects_nothing));
 }

@@ -1,7 +1,7 @@
-//! Contenders are clients that compete for the same few ConfigMaps. Through random nodes they create, replace, patch,
-//! delete, read and list the ConfigMaps. They record each request with its answer for the checkers.
+//! Contenders are clients that compete for the same few ConfigMaps. They create, replace, patch, delete, read and list
+//! the ConfigMaps, and send each request to a random node. They record each request with its answer for the checkers.
 //!
-//! They never retry, and may replace objects with an old resourceVersion, because they are meant to cause conflicts.
+//! They never retry, and may send an outdated resourceVersion, because they are meant to cause conflicts.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use kagero::store::Revision;
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::{CONFIG_MAPS, Environment, random_machine};
+use super::{CONFIG_MAPS, Environment, random_client};
 use crate::history::applied::Content;
 use crate::history::{Answer, Operation, Request};
 
@@ -18,14 +18,16 @@ use crate::history::{Answer, Operation, Request};
 const CONTENDERS: usize = 5;
 /// Number of objects that they share.
 const OBJECTS: u64 = 6;
-/// Pause between two requests of one contender.
+/// Shortest and longest pause between two requests of one contender.
 const REQUEST_INTERVAL_MS: (u64, u64) = (20, 300);
-/// The label that all the shared objects have.
-pub const POOL: (&str, &str) = ("pool", "contended");
-/// The label by which some watchers select, with its values.
-pub const SIDE: (&str, [&str; 2]) = ("side", ["left", "right"]);
+/// The key and value of the label that all the shared objects have.
+pub const POOL_LABEL: (&str, &str) = ("pool", "contended");
+/// The key of the label by which some watchers select.
+pub const SIDE_KEY: &str = "side";
+/// The values of the label [`SIDE_KEY`].
+pub const SIDES: [&str; 2] = ["left", "right"];
 /// The key in `data` whose value identifies the request that wrote the object.
-pub const MARK: &str = "mark";
+pub const MARK_KEY: &str = "mark";
 
 /// Starts the contenders.
 pub(super) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
@@ -52,7 +54,7 @@ struct Contender<W> {
 
 impl<W: Environment> Contender<W> {
     async fn run(mut self) {
-        while self.world.writing() {
+        while self.world.should_keep_writing() {
             let (name, request) = self.draw_request();
             self.send_and_record(name, request).await;
             self.world
@@ -61,45 +63,46 @@ impl<W: Environment> Contender<W> {
         }
     }
 
-    fn content(&mut self) -> Content {
-        let side = usize::from(self.world.draw_from(0..=1) == 1);
-        let label = |key: &str, value: &str| (key.to_owned(), value.to_owned());
+    fn draw_content(&mut self) -> Content {
+        let side = usize::from(self.world.random_in(0..=1) == 1);
+        let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         let mark = self.next_mark();
         Content {
-            labels: BTreeMap::from([label(POOL.0, POOL.1), label(SIDE.0, SIDE.1[side])]),
-            data: BTreeMap::from([label(MARK, &mark)]),
+            labels: BTreeMap::from([pair(POOL_LABEL.0, POOL_LABEL.1), pair(SIDE_KEY, SIDES[side])]),
+            data: BTreeMap::from([pair(MARK_KEY, &mark)]),
         }
     }
 
-    /// A unique text for the `MARK` key: no other request writes the same text.
+    /// A unique text for the `MARK_KEY` key: no other request writes the same text.
     fn next_mark(&mut self) -> String {
         self.mark_count += 1;
         format!("{}-{}", self.number, self.mark_count)
     }
 
+    /// Draws an object's name and a request. The name is empty if the request concerns many objects.
     fn draw_request(&mut self) -> (String, Request) {
-        let name = format!("pool-{}", self.world.draw_from(0..=OBJECTS - 1));
+        let name = format!("pool-{}", self.world.random_in(0..=OBJECTS - 1));
         let last_seen = self.last_seen.get(&name).map(|(revision, _)| *revision);
-        let kind = self.world.draw_from(0..=99);
-        let request = match (kind, last_seen) {
+        let percentile = self.world.random_in(0..=99);
+        let request = match (percentile, last_seen) {
             (0..15, _) => Request::Create {
-                content: self.content(),
+                content: self.draw_content(),
             },
             (15..35, Some(base)) => Request::Update {
-                content: self.content(),
+                content: self.draw_content(),
                 base,
             },
             (35..55, _) => Request::Patch {
-                member: format!("m{}", self.world.draw_from(0..=2)),
+                key: format!("m{}", self.world.random_in(0..=2)),
                 value: self.next_mark(),
-                base: last_seen.filter(|_| self.world.draw_from(0..=1) == 1),
+                base: last_seen.filter(|_| self.world.random_in(0..=1) == 1),
             },
             (55..62, _) => Request::Delete,
             (62, _) => {
-                let side = usize::from(self.world.draw_from(0..=1) == 1);
+                let side = usize::from(self.world.random_in(0..=1) == 1);
                 let request = Request::DeleteAll {
-                    label: SIDE.0.to_owned(),
-                    value: SIDE.1[side].to_owned(),
+                    label: SIDE_KEY.to_owned(),
+                    value: SIDES[side].to_owned(),
                 };
                 return (String::new(), request);
             }
@@ -110,8 +113,8 @@ impl<W: Environment> Contender<W> {
     }
 
     async fn send_and_record(&mut self, name: String, request: Request) {
-        let (client, node) = random_machine(&self.world);
-        let called = self.world.history().moment();
+        let (client, node) = random_client(&self.world);
+        let called = self.world.history().next_moment();
         let result = send(&client, &name, &request).await;
         let answer = result.unwrap_or_else(|error| answer_from_error(&request, &error));
         if let Answer::Written(revision, _) = &answer {
@@ -122,8 +125,9 @@ impl<W: Environment> Contender<W> {
                 self.last_seen
                     .insert(name.clone(), (*revision, content.clone()));
             }
-            // After half of the conflicts the contender keeps what it saw, and so tries an old revision again.
-            Answer::Conflict if self.world.draw_from(0..=1) == 1 => {}
+            // After half of the conflicts, the contender keeps its `last_seen` entry, so it may send the outdated
+            // revision again.
+            Answer::Conflict if self.world.random_in(0..=1) == 1 => {}
             Answer::Missing | Answer::Deleted | Answer::Conflict => {
                 self.last_seen.remove(&name);
             }
@@ -131,7 +135,7 @@ impl<W: Environment> Contender<W> {
         }
         self.world.count(counter_name(&answer), 1);
         let mut history = self.world.history();
-        let returned = history.moment();
+        let returned = history.next_moment();
         history.operations.push(Operation {
             client: self.number,
             node,
@@ -161,19 +165,19 @@ async fn send(client: &Client, name: &str, request: &Request) -> Result<Answer, 
     let path = format!("{CONFIG_MAPS}/{name}");
     match request {
         Request::Create { content } => {
-            let object = object(name, content, None);
+            let object = config_map(name, content, None);
             Ok(written_answer(&client.post(CONFIG_MAPS, &object).await?))
         }
         Request::Update { content, base } => {
-            let object = object(name, content, Some(*base));
+            let object = config_map(name, content, Some(*base));
             Ok(written_answer(&client.put(&path, &object).await?))
         }
         Request::Patch {
-            member,
+            key,
             value,
             base,
         } => {
-            let mut change = json!({ "data": { member: value } });
+            let mut change = json!({ "data": { key: value } });
             if let Some(base) = base {
                 change["metadata"] = json!({ "resourceVersion": base.to_string() });
             }
@@ -191,7 +195,7 @@ async fn send(client: &Client, name: &str, request: &Request) -> Result<Answer, 
             Ok(Answer::Found(revision, content))
         }
         Request::List => {
-            let path = format!("{CONFIG_MAPS}?labelSelector={}%3D{}", POOL.0, POOL.1);
+            let path = format!("{CONFIG_MAPS}?labelSelector={}%3D{}", POOL_LABEL.0, POOL_LABEL.1);
             Ok(listed_answer(&client.get(&path).await?))
         }
     }
@@ -207,7 +211,7 @@ fn answer_from_error(request: &Request, error: &ClientError) -> Answer {
     }
 }
 
-fn object(name: &str, content: &Content, base: Option<Revision>) -> Value {
+fn config_map(name: &str, content: &Content, base: Option<Revision>) -> Value {
     let mut object = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",

@@ -1,8 +1,8 @@
 //! [`Environment`]: what the clients need from their surroundings, i.e. machines to ask, random numbers, and a place to
 //! record what they saw.
 //!
-//! The simulated world implements it, and so does the network of real processes (`chaos`); clients behave the same in
-//! both.
+//! There are two implementations: the simulated world, and the network of real processes (`chaos`). Clients behave the
+//! same in both.
 
 use std::cell::RefMut;
 use std::ops::RangeInclusive;
@@ -19,29 +19,29 @@ pub(crate) trait Environment: Clone + 'static {
     /// Names of all machines, in order.
     fn machines(&self) -> Vec<String>;
     /// Names of the machines whose process runs.
-    fn running(&self) -> Vec<String>;
+    fn running_machines(&self) -> Vec<String>;
     /// An API client for this machine.
     fn client(&self, node: &str) -> Client;
     /// Draws a random number.
-    fn draw_from(&self, range: RangeInclusive<u64>) -> u64;
+    fn random_in(&self, range: RangeInclusive<u64>) -> u64;
     /// Whether writers should continue.
-    fn writing(&self) -> bool;
+    fn should_keep_writing(&self) -> bool;
     /// Whether watchers should continue.
-    fn watching(&self) -> bool;
+    fn should_keep_watching(&self) -> bool;
     /// The record of requests, answers and events.
     fn history(&self) -> RefMut<'_, History>;
     /// The record of acknowledged writes.
     fn acknowledged(&self) -> RefMut<'_, Acknowledged>;
-    /// Adds to a coverage counter.
-    fn count(&self, text: &str, times: u64);
+    /// Adds `times` to a coverage counter.
+    fn count(&self, counter: &str, times: u64);
     /// Reports that a client saw a property violated.
-    fn report_broken(&self, text: String);
-    /// Records that a write was acknowledged.
+    fn report_violation(&self, text: String);
+    /// Records that a write was acknowledged, for the measurement of outages.
     fn measure_write(&self, revision: u64);
-    /// The number of the outage that is being measured, if there is one.
+    /// The id of the outage that is being measured, if there is one. An outage is a time in which no write is served.
     fn outage(&self) -> Option<u64>;
 
-    /// Records the acknowledgement of a write that the probe client sent during the given outage.
+    /// Records the acknowledgement of a write that the probe client (`probe.rs`) sent during the given outage.
     fn measure_probe(&self, _outage: u64, revision: u64) {
         self.measure_write(revision);
     }
@@ -54,7 +54,7 @@ pub(crate) trait Environment: Clone + 'static {
 
     /// Sleeps for a random time, from a range of milliseconds.
     fn sleep_random(&self, millis: RangeInclusive<u64>) -> impl Future<Output = ()> {
-        tokio::time::sleep(Duration::from_millis(self.draw_from(millis)))
+        tokio::time::sleep(Duration::from_millis(self.random_in(millis)))
     }
 }
 
@@ -63,7 +63,7 @@ impl Environment for World {
         self.machines().map(str::to_owned).collect()
     }
 
-    fn running(&self) -> Vec<String> {
+    fn running_machines(&self) -> Vec<String> {
         self.incarnations().into_keys().collect()
     }
 
@@ -71,16 +71,16 @@ impl Environment for World {
         self.client(node)
     }
 
-    fn draw_from(&self, range: RangeInclusive<u64>) -> u64 {
+    fn random_in(&self, range: RangeInclusive<u64>) -> u64 {
         self.random_range(range)
     }
 
-    fn writing(&self) -> bool {
-        self.writing()
+    fn should_keep_writing(&self) -> bool {
+        self.should_keep_writing()
     }
 
-    fn watching(&self) -> bool {
-        self.watching()
+    fn should_keep_watching(&self) -> bool {
+        self.should_keep_watching()
     }
 
     fn history(&self) -> RefMut<'_, History> {
@@ -91,12 +91,12 @@ impl Environment for World {
         self.acknowledged()
     }
 
-    fn count(&self, text: &str, times: u64) {
-        self.count(text, times);
+    fn count(&self, counter: &str, times: u64) {
+        self.count(counter, times);
     }
 
-    fn report_broken(&self, text: String) {
-        self.report_broken(text);
+    fn report_violation(&self, text: String) {
+        self.report_violation(text);
     }
 
     fn measure_write(&self, revision: u64) {
@@ -104,6 +104,7 @@ impl Environment for World {
     }
 
     fn outage(&self) -> Option<u64> {
+        // The simulated world ignores the id in `measure_probe`, so any id will do.
         self.has_outage().then_some(0)
     }
 
@@ -113,6 +114,6 @@ impl Environment for World {
 
     async fn sleep_random(&self, millis: RangeInclusive<u64>) {
         let pause = Duration::from_millis(self.random_range(millis));
-        tokio::time::sleep(pause * self.plan().client_pause).await;
+        tokio::time::sleep(pause * self.plan().client_pause_factor).await;
     }
 }

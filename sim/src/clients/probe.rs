@@ -1,5 +1,5 @@
-//! Writes continually during outages, so that a measured run (`sim measure`, `sim chaos`) shows exactly when writes are
-//! served again.
+//! The probe is a client that writes continually during outages, so that a measured run (`sim measure`, `sim chaos`)
+//! shows exactly when writes are served again.
 //!
 //! The other clients cannot show that moment, because most of them are still waiting for the dead machine. Runs that
 //! are not measured do not use the probe, because it would change their traffic. The probe draws no random numbers.
@@ -10,7 +10,8 @@ use serde_json::json;
 
 use super::{Environment, REQUEST_TIMEOUT};
 
-/// Pause between two rounds. A round sends one write to each running machine. The pause limits the precision.
+/// Pause between two rounds. A round sends one write to each running machine. The pause limits the precision of the
+/// measurement.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// The probe writes Secrets, because the other clients neither read nor watch them.
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
@@ -24,20 +25,20 @@ pub(crate) async fn probe(world: impl Environment) {
             continue;
         };
         round += 1;
-        for node in world.running() {
-            tokio::task::spawn_local(write(world.clone(), node, round, outage));
+        for node in world.running_machines() {
+            tokio::task::spawn_local(write_secret(world.clone(), node, round, outage));
         }
     }
 }
 
-async fn write(world: impl Environment, node: String, round: u64, outage: u64) {
+async fn write_secret(world: impl Environment, node: String, round: u64, outage: u64) {
     let object = json!({
         "apiVersion": "v1",
         "kind": "Secret",
         "metadata": { "name": format!("probe-{node}-{round}") },
     });
     let client = world.client(&node).with_deadline(REQUEST_TIMEOUT);
-    // An error does not end the outage.
+    // Errors are ignored, because only an acknowledged write ends the outage.
     if let Ok(written) = client.post(SECRETS, &object).await {
         world.measure_probe(outage, super::contenders::revision(&written));
     }

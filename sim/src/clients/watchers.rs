@@ -2,10 +2,10 @@
 //! with a list or with the initial events. It reconnects to other nodes and continues from its last revision, or
 //! sometimes from a much older revision.
 //!
-//! They record the events that they receive; `checkers/watches.rs` judges them. A watcher has no cache: it remembers
-//! only its revision.
+//! Watchers record the events that they receive, and `checkers/watches.rs` checks these events. A watcher has no cache:
+//! it remembers only its revision.
 //!
-//! A chain is one watch that is continued over several connections. A leg is one of these connections.
+//! One [`Watch`] continues over several [`Connection`]s. When a watch cannot continue, the watcher begins a new one.
 
 use std::time::Duration;
 
@@ -15,35 +15,36 @@ use serde_json::Value;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::contenders::{SIDE, revision};
-use super::{CONFIG_MAPS, Environment, random_machine};
+use super::contenders::{SIDE_KEY, SIDES, revision};
+use super::{CONFIG_MAPS, Environment, random_client};
 use crate::history::applied::Content;
-use crate::history::{Chain, Leg, Line, Position};
+use crate::history::{Watch, Connection, WatchEvent, WatcherPosition};
 
-/// Number of watchers; the odd ones select by label.
+/// Number of watchers; those with an odd number select by label.
 const WATCHERS: usize = 4;
-/// How long a watcher stays connected to one node.
+/// Shortest and longest time that a watcher stays connected to one node.
 const CONNECTION_DURATION_MS: (u64, u64) = (500, 15_000);
-/// Pause between two connections.
+/// Shortest and longest pause between two connections.
 const RECONNECT_DELAY_MS: (u64, u64) = (10, 500);
 /// How often a watcher checks whether it should disconnect.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A connection that was silent for this long may be dead (turmoil does not retransmit).
+/// A connection that was silent for this long may be dead (the network simulator, turmoil, does not retransmit lost
+/// packets).
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// One in this many chains begins at an old revision.
+/// One in this many watches begins at an old revision.
 const OLD_START_ONE_IN: u64 = 5;
-/// How many revisions back such a chain begins at most.
+/// Such a watch begins at most this many revisions in the past.
 const OLD_START_REVISIONS_MAX: u64 = 400;
 
-/// Starts the watchers; they stop when [`Environment::watching`] becomes false.
+/// Starts the watchers; they stop when [`Environment::should_keep_watching`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
     (0..WATCHERS)
         .map(|number| {
-            let side = SIDE.1[number / 2 % 2].to_owned();
+            let side = SIDES[number / 2 % 2].to_owned();
             let watcher = Watcher {
                 world: world.clone(),
                 number,
-                selector: (number % 2 == 1).then(|| (SIDE.0.to_owned(), side)),
+                selector: (number % 2 == 1).then(|| (SIDE_KEY.to_owned(), side)),
                 position: None,
             };
             tokio::task::spawn_local(watcher.run())
@@ -70,9 +71,9 @@ enum ConnectionEnd {
 
 impl<W: Environment> Watcher<W> {
     async fn run(mut self) {
-        while self.world.watching() {
-            let chain = self.watch_chain().await;
-            self.world.history().chains.push(chain);
+        while self.world.should_keep_watching() {
+            let watch = self.run_watch().await;
+            self.world.history().watches.push(watch);
             self.world
                 .sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1)
                 .await;
@@ -80,17 +81,17 @@ impl<W: Environment> Watcher<W> {
     }
 
     /// Watches until the watcher cannot continue, or the run ends.
-    async fn watch_chain(&mut self) -> Chain {
-        let mut chain = Chain {
+    async fn run_watch(&mut self) -> Watch {
+        let mut watch = Watch {
             watcher: self.number,
             selector: self.selector.clone(),
-            legs: Vec::new(),
+            connections: Vec::new(),
         };
         self.position = self.choose_start_revision().await;
-        self.note_position();
-        while self.world.watching() {
-            let (leg, end) = self.watch_once().await;
-            chain.legs.push(leg);
+        self.record_position();
+        while self.world.should_keep_watching() {
+            let (connection, end) = self.run_connection().await;
+            watch.connections.push(connection);
             if end == ConnectionEnd::MustRestart {
                 break;
             }
@@ -98,28 +99,29 @@ impl<W: Environment> Watcher<W> {
                 .sleep_random(RECONNECT_DELAY_MS.0..=RECONNECT_DELAY_MS.1)
                 .await;
         }
-        chain
+        watch
     }
 
-    /// Where a chain begins: at an old revision, at a list's revision or, with `None`, with the initial objects.
+    /// Chooses the revision after which a watch begins: an old revision, or the revision of a list. `None` means that
+    /// the watch begins with the initial objects.
     async fn choose_start_revision(&mut self) -> Option<Revision> {
         if let Some(position) = self.position
-            && self.world.draw_from(1..=OLD_START_ONE_IN) == 1
+            && self.world.random_in(1..=OLD_START_ONE_IN) == 1
         {
-            let back = self.world.draw_from(1..=OLD_START_REVISIONS_MAX);
+            let revisions_back = self.world.random_in(1..=OLD_START_REVISIONS_MAX);
             self.world.count("watch: begun in the past", 1);
-            return Some(position.saturating_sub(back).max(1));
+            return Some(position.saturating_sub(revisions_back).max(1));
         }
-        if self.world.draw_from(0..=1) == 1 {
+        if self.world.random_in(0..=1) == 1 {
             return None;
         }
-        let (client, _) = random_machine(&self.world);
+        let (client, _) = random_client(&self.world);
         let list = client
             .get(&format!("{CONFIG_MAPS}?{}", self.selector_query()))
             .await;
-        // A watch from revision 0, which a cluster has before its first write, begins with the initial objects.
-        let listed = list.ok().map(|list| revision(&list));
-        listed.filter(|revision| *revision > 0)
+        // Before its first write, a cluster is at revision 0. A watch from revision 0 begins with the initial objects.
+        let list_revision = list.ok().map(|list| revision(&list));
+        list_revision.filter(|revision| *revision > 0)
     }
 
     fn selector_query(&self) -> String {
@@ -129,26 +131,26 @@ impl<W: Environment> Watcher<W> {
         })
     }
 
-    async fn watch_once(&mut self) -> (Leg, ConnectionEnd) {
-        let (client, node) = random_machine(&self.world);
-        let mut leg = Leg {
+    async fn run_connection(&mut self) -> (Connection, ConnectionEnd) {
+        let (client, node) = random_client(&self.world);
+        let mut connection = Connection {
             node,
             after: self.position,
-            lines: Vec::new(),
-            gone: None,
+            events: Vec::new(),
+            compacted_up_to: None,
         };
-        let from = self.position.map_or_else(
+        let start_query = self.position.map_or_else(
             || "sendInitialEvents=true&resourceVersionMatch=NotOlderThan".to_owned(),
             |position| format!("resourceVersion={position}"),
         );
-        let seconds = self.world.draw_from(2..=20);
+        let seconds = self.world.random_in(2..=20);
         let selector_query = self.selector_query();
         let path = format!(
-            "{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{from}&{selector_query}"
+            "{CONFIG_MAPS}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{start_query}&{selector_query}"
         );
         let end = match client.watch(&path).await {
-            Ok(lines) => self.read_events(lines, &mut leg).await,
-            Err(error) if error.code() == Some(410) => self.on_gone(&error.to_string(), &mut leg),
+            Ok(lines) => self.read_events(lines, &mut connection).await,
+            Err(error) if error.code() == Some(410) => self.on_gone(&error.to_string(), &mut connection),
             Err(_) => ConnectionEnd::Resumable,
         };
         self.world.count("watch: connections", 1);
@@ -158,30 +160,30 @@ impl<W: Environment> Watcher<W> {
         } else {
             end
         };
-        (leg, end)
+        (connection, end)
     }
 
     /// Handles a 410 Gone. Its message ends with the oldest revision from which a watch can continue, in brackets.
-    fn on_gone(&self, message: &str, leg: &mut Leg) -> ConnectionEnd {
+    fn on_gone(&self, message: &str, connection: &mut Connection) -> ConnectionEnd {
         self.world.count("watch: 410 Gone", 1);
         // A server that never restored a snapshot lacks old changes only because the size of its history is limited.
-        let is_due_to_bounds = self.world.was_never_restored(&leg.node);
+        let is_due_to_history_limit = self.world.was_never_restored(&connection.node);
         self.world.count(
             "watch: 410 from a floor of history",
-            u64::from(is_due_to_bounds),
+            u64::from(is_due_to_history_limit),
         );
-        leg.gone = Some(parse_floor(message).unwrap_or_default());
+        connection.compacted_up_to = Some(parse_gone_revision(message).unwrap_or_default());
         ConnectionEnd::MustRestart
     }
 
-    async fn read_events(&mut self, mut lines: Lines, leg: &mut Leg) -> ConnectionEnd {
+    async fn read_events(&mut self, mut lines: Lines, connection: &mut Connection) -> ConnectionEnd {
         let duration = Duration::from_millis(
             self.world
-                .draw_from(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1),
+                .random_in(CONNECTION_DURATION_MS.0..=CONNECTION_DURATION_MS.1),
         );
         let disconnect_at = Instant::now() + duration;
         let mut last_received = Instant::now();
-        while self.world.watching() && Instant::now() < disconnect_at {
+        while self.world.should_keep_watching() && Instant::now() < disconnect_at {
             match lines.next(POLL_INTERVAL).await {
                 Ok(Some(event)) => {
                     last_received = Instant::now();
@@ -191,9 +193,9 @@ impl<W: Environment> Watcher<W> {
                             return ConnectionEnd::Resumable;
                         }
                         let message = status["message"].as_str().unwrap_or_default();
-                        return self.on_gone(message, leg);
+                        return self.on_gone(message, connection);
                     }
-                    self.record_event(&event, leg);
+                    self.record_event(&event, connection);
                 }
                 Err(ClientError::Deadline { .. }) if last_received.elapsed() < IDLE_TIMEOUT => {}
                 Ok(None) | Err(_) => return ConnectionEnd::Resumable,
@@ -202,60 +204,61 @@ impl<W: Environment> Watcher<W> {
         ConnectionEnd::Resumable
     }
 
-    fn record_event(&mut self, event: &Value, leg: &mut Leg) {
-        let Some(line) = parse_event(event) else {
-            let message = format!("a watch was sent {event}");
-            return self.world.report_broken(message);
+    fn record_event(&mut self, json: &Value, connection: &mut Connection) {
+        let Some(event) = parse_event(json) else {
+            let message = format!("a watch was sent {json}");
+            return self.world.report_violation(message);
         };
-        match &line {
-            // A watcher that continues from revision 0, when nothing was ever written, receives the initial objects
-            // instead (Kubernetes: "any" version). It cannot continue from there later.
-            Line::Bookmark(revision) | Line::InitialEnd(revision) => {
+        match &event {
+            // The revision is 0 if nothing was ever written. A watcher cannot continue from revision 0, because in
+            // Kubernetes 0 means "any version": the server would send the initial objects.
+            WatchEvent::Bookmark(revision) | WatchEvent::InitialEnd(revision) => {
                 self.position = Some(*revision).filter(|revision| *revision > 0);
             }
-            Line::Added(_, revision, _)
-            | Line::Modified(_, revision, _)
-            | Line::Deleted(_, revision, _) => {
-                // An initial object's revision says nothing about the other initial objects.
+            WatchEvent::Added(_, revision, _)
+            | WatchEvent::Modified(_, revision, _)
+            | WatchEvent::Deleted(_, revision, _) => {
+                // While initial objects arrive, the position stays `None`, because they are not ordered by revision.
                 self.position = self.position.map(|_| *revision);
             }
         }
         self.world.count("watch: lines", 1);
-        self.note_position();
-        leg.lines.push(line);
+        self.record_position();
+        connection.events.push(event);
     }
 
-    fn note_position(&self) {
+    fn record_position(&self) {
         if let Some(revision) = self.position {
             let selector = self.selector.clone();
-            let position = Position { selector, revision };
+            let position = WatcherPosition { selector, revision };
             let mut history = self.world.history();
             history.positions.insert(self.number, position);
         }
     }
 }
 
-/// The revision in a 410 Gone after which the server still has every change, if the message names one.
-pub(crate) fn parse_floor(message: &str) -> Option<Revision> {
-    let (_, last) = message.rsplit_once('(')?;
-    last.split_once(')')?.0.parse().ok()
+/// Parses the revision in the message of a 410 Gone, if there is one. The server still has every change after that
+/// revision.
+pub(crate) fn parse_gone_revision(message: &str) -> Option<Revision> {
+    let (_, after_bracket) = message.rsplit_once('(')?;
+    after_bracket.split_once(')')?.0.parse().ok()
 }
 
-pub(crate) fn parse_event(event: &Value) -> Option<Line> {
+pub(crate) fn parse_event(event: &Value) -> Option<WatchEvent> {
     let object = &event["object"];
     let revision = revision(object);
     let name = || object["metadata"]["name"].as_str().map(str::to_owned);
     let content = || Content::of(object);
     match event["type"].as_str()? {
-        "ADDED" => Some(Line::Added(name()?, revision, content())),
-        "MODIFIED" => Some(Line::Modified(name()?, revision, content())),
-        "DELETED" => Some(Line::Deleted(name()?, revision, content())),
+        "ADDED" => Some(WatchEvent::Added(name()?, revision, content())),
+        "MODIFIED" => Some(WatchEvent::Modified(name()?, revision, content())),
+        "DELETED" => Some(WatchEvent::Deleted(name()?, revision, content())),
         "BOOKMARK" => {
             let end = &object["metadata"]["annotations"]["k8s.io/initial-events-end"];
             Some(if end == "true" {
-                Line::InitialEnd(revision)
+                WatchEvent::InitialEnd(revision)
             } else {
-                Line::Bookmark(revision)
+                WatchEvent::Bookmark(revision)
             })
         }
         _ => None,

@@ -6,23 +6,23 @@
 use serde_json::json;
 use tokio::task::JoinHandle;
 
-use super::{CONFIG_MAPS, Environment, random_machine};
+use super::{CONFIG_MAPS, Environment, random_client};
 
 /// Number of writers. There are several, so that writes continue while one writer waits for a dead node.
 const WRITERS: usize = 3;
-/// Pause between two writes of one writer.
+/// Shortest and longest pause between two writes of one writer.
 const WRITE_INTERVAL_MS: (u64, u64) = (50, 400);
 
-/// Starts the writers; they stop when [`Environment::writing`] becomes false.
+/// Starts the writers; they stop when [`Environment::should_keep_writing`] becomes false.
 pub(crate) fn start(world: &impl Environment) -> Vec<JoinHandle<()>> {
     (0..WRITERS)
-        .map(|writer| tokio::task::spawn_local(write(world.clone(), writer)))
+        .map(|writer| tokio::task::spawn_local(run_writer(world.clone(), writer)))
         .collect()
 }
 
-async fn write(world: impl Environment, writer: usize) {
+async fn run_writer(world: impl Environment, writer: usize) {
     for number in 0_u64.. {
-        if !world.writing() {
+        if !world.should_keep_writing() {
             return;
         }
         let name = format!("ack-{writer}-{number}");
@@ -32,16 +32,17 @@ async fn write(world: impl Environment, writer: usize) {
             "metadata": { "name": name, "labels": { "written-by": "writers" } },
             "data": { "number": number.to_string() },
         });
-        if let Ok(written) = random_machine(&world).0.post(CONFIG_MAPS, &object).await {
+        let (client, _) = random_client(&world);
+        if let Ok(written) = client.post(CONFIG_MAPS, &object).await {
             let revision = written["metadata"]["resourceVersion"]
                 .as_str()
                 .and_then(|revision| revision.parse().ok());
             if let Some(revision) = revision {
                 world.measure_write(revision);
             }
-            let accepted = world.acknowledged().add(&name, revision);
-            if let Err(error) = accepted {
-                world.report_broken(error.to_string());
+            let verdict = world.acknowledged().add(&name, revision);
+            if let Err(error) = verdict {
+                world.report_violation(error.to_string());
             }
             read_back(&world, &name).await;
         }
@@ -53,12 +54,12 @@ async fn write(world: impl Environment, writer: usize) {
 
 /// Reads an acknowledged write from a random node. Reports a violation if the node says that the object is missing.
 async fn read_back(world: &impl Environment, name: &str) {
-    let (client, _) = random_machine(world);
+    let (client, _) = random_client(world);
     if let Err(error) = client.get(&format!("{CONFIG_MAPS}/{name}")).await
         && error.code() == Some(404)
     {
         let address = client.address();
-        world.report_broken(format!(
+        world.report_violation(format!(
             "stale read: {name} was acknowledged, and {address} says it does not exist"
         ));
     }

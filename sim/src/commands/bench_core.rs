@@ -16,9 +16,9 @@ use kagero::raft::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-/// Payload of an entry: about the size of a store command with a small value.
+/// Size of an entry's payload: about the size of a store command with a small value.
 const PAYLOAD_BYTES: usize = 128;
-/// Simulated time per round.
+/// Simulated time per round. In each round, the leader proposes one batch.
 const ROUND_DURATION: Duration = Duration::from_micros(10);
 
 /// Measure how many entries per second the consensus core commits, with three members on one thread.
@@ -33,6 +33,7 @@ struct Cluster {
     peers: Vec<Raft>,
     in_flight: VecDeque<Envelope>,
     now: Duration,
+    /// The number of entries that the leader has committed.
     committed: u64,
 }
 
@@ -47,14 +48,14 @@ impl Cluster {
         let cluster = ClusterId { id: 1, epoch: 0 };
         let peer = |id: &PeerId| {
             let start = Start::Bootstrap(configuration.clone());
-            let entropy = StdRng::seed_from_u64(id.0);
+            let rng = StdRng::seed_from_u64(id.0);
             Raft::new(
                 Config::default(),
                 *id,
                 cluster,
                 start,
                 Duration::ZERO,
-                entropy,
+                rng,
             )
         };
         Self {
@@ -85,6 +86,7 @@ impl Cluster {
         }
     }
 
+    /// Lets time pass until there is a leader. Returns the leader's index in `peers`.
     fn elect(&mut self) -> usize {
         loop {
             self.now += Duration::from_millis(1);
@@ -105,28 +107,29 @@ impl Cluster {
     }
 }
 
+/// Returns the commits per second with proposals of `batch_size` entries.
 #[expect(
     clippy::disallowed_methods,
-    reason = "what is measured is real time; the core is told a made-up one"
+    reason = "the benchmark measures real time; the core gets only simulated time"
 )]
-fn measure(batch: usize, seconds: u64) -> f64 {
+fn measure(batch_size: usize, seconds: u64) -> f64 {
     let mut cluster = Cluster::new();
     let leader = cluster.elect();
     let payload = Bytes::from(vec![7; PAYLOAD_BYTES]);
     let began = Instant::now();
-    let before = cluster.committed;
-    let mut tag = 0;
+    let committed_before = cluster.committed;
+    let mut proposal_number = 0;
     while began.elapsed() < Duration::from_secs(seconds) {
-        tag += 1;
+        proposal_number += 1;
         cluster.now += ROUND_DURATION;
-        cluster.step(leader, Input::Propose(tag, vec![payload.clone(); batch]));
+        cluster.step(leader, Input::Propose(proposal_number, vec![payload.clone(); batch_size]));
         cluster.deliver_all();
         cluster.tick();
     }
-    let commits = cluster.committed - before;
+    let commits = cluster.committed - committed_before;
     assert_eq!(
         commits,
-        tag * batch as u64,
+        proposal_number * batch_size as u64,
         "every proposal should be committed"
     );
     commits as f64 / began.elapsed().as_secs_f64()
@@ -139,9 +142,9 @@ pub fn run(args: &BenchArgs) -> Result<bool> {
         out,
         "three members, one thread, {PAYLOAD_BYTES} bytes an entry"
     )?;
-    for batch in [1, 64, 4_096] {
-        let rate = measure(batch, args.seconds);
-        writeln!(out, "batch {batch:>5}: {rate:>12.0} commits/s")?;
+    for batch_size in [1, 64, 4_096] {
+        let rate = measure(batch_size, args.seconds);
+        writeln!(out, "batch {batch_size:>5}: {rate:>12.0} commits/s")?;
     }
     Ok(true)
 }

@@ -1,7 +1,7 @@
 //! `sim core`: simulates only the consensus core and the store. Prints the coverage of many seeds, or the timeline of
 //! one seed.
 //!
-//! Only this file reads the wall clock, to show the speed; runs do not depend on it.
+//! This file reads the wall clock to show the speed. The runs themselves never read that clock.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::sync::Mutex;
@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use sim::core::batch::{self, Batch, COVERED_FROM_RUNS};
+use sim::core::batch::{self, Batch, FULL_COVERAGE_RUNS_MIN};
 use sim::core::coverage::Kind;
 use sim::core::{Outcome, describe, play};
-use sim::measure::summary::{Summary, wall};
+use sim::measure::summary::{Summary, wall_clock_now};
 
 /// How often progress is printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,20 +37,20 @@ pub struct CoreArgs {
 /// Runs the chosen seeds; returns whether all runs passed.
 pub fn run(args: &CoreArgs) -> Result<bool> {
     if args.trace {
-        return trace(args.seed);
+        return print_trace(args.seed);
     }
     let threads = args
         .threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get));
-    let began = wall();
+    let began = wall_clock_now();
     let last_printed_at = Mutex::new(began);
     let is_terminal = std::io::stderr().is_terminal();
-    let progress = |done: u64| {
+    let print_progress = |done: u64| {
         let mut last_printed_at = last_printed_at
             .lock()
             .expect("no holder of the lock panics");
         if is_terminal && last_printed_at.elapsed() >= PROGRESS_INTERVAL {
-            *last_printed_at = wall();
+            *last_printed_at = wall_clock_now();
             let runs_per_minute = per_minute(done, began.elapsed());
             eprint!(
                 "\r{done} of {} runs, {runs_per_minute:.0} per minute ",
@@ -59,8 +59,9 @@ pub fn run(args: &CoreArgs) -> Result<bool> {
         }
     };
     let seeds = args.seed..args.seed.saturating_add(args.runs);
-    let batch = batch::run(seeds, threads, &progress);
+    let batch = batch::run(seeds, threads, &print_progress);
     if is_terminal {
+        // Erases the progress line.
         eprint!("\r\x1b[K");
     }
     report(args, &batch, began.elapsed())
@@ -74,7 +75,8 @@ fn report(args: &CoreArgs, batch: &Batch, took: Duration) -> Result<bool> {
     let mut out = std::io::stdout().lock();
     for (kind, title) in [(Kind::Fault, "faults"), (Kind::Branch, "branches")] {
         writeln!(out, "{title}")?;
-        for (_, _, text, count) in batch.coverage.rows().filter(|row| row.1 == kind) {
+        let rows = batch.coverage.rows();
+        for (_, _, text, count) in rows.filter(|(_, row_kind, ..)| *row_kind == kind) {
             writeln!(out, "{count:>14}  {text}")?;
         }
     }
@@ -85,13 +87,13 @@ fn report(args: &CoreArgs, batch: &Batch, took: Duration) -> Result<bool> {
         batch.steps,
         took.as_secs_f64(),
         per_minute(batch.runs, took),
-        batch.recovered_in_max.as_millis()
+        batch.longest_recovery.as_millis()
     )?;
-    let missed = batch.missed();
-    if !missed.is_empty() {
+    let missing_coverage = batch.missing_coverage();
+    if !missing_coverage.is_empty() {
         writeln!(
             out,
-            "FAILED: after {COVERED_FROM_RUNS} runs or more, never: {missed:?}"
+            "FAILED: after {FULL_COVERAGE_RUNS_MIN} runs or more, never: {missing_coverage:?}"
         )?;
     }
     if let Some(failure) = &batch.failure {
@@ -99,7 +101,7 @@ fn report(args: &CoreArgs, batch: &Batch, took: Duration) -> Result<bool> {
     }
     let failed = u64::from(batch.failure.is_some());
     let summary = Summary {
-        first: args.seed,
+        first_seed: args.seed,
         seeds: args.runs,
         passed: batch.runs - failed,
         failed,
@@ -107,16 +109,16 @@ fn report(args: &CoreArgs, batch: &Batch, took: Duration) -> Result<bool> {
         took,
     };
     writeln!(out, "core: {summary}")?;
-    Ok(batch.failure.is_none() && missed.is_empty())
+    Ok(batch.failure.is_none() && missing_coverage.is_empty())
 }
 
-fn trace(seed: u64) -> Result<bool> {
-    let sink = |line: &str| println!("{line}");
+fn print_trace(seed: u64) -> Result<bool> {
+    let print_line = |line: &str| println!("{line}");
     let Outcome {
         failure,
         recovered_in,
         ..
-    } = play(seed, Some(Box::new(sink)));
+    } = play(seed, Some(Box::new(print_line)));
     let mut out = std::io::stdout().lock();
     match &failure {
         Some(failure) => writeln!(out, "{}", describe(failure))?,

@@ -12,13 +12,13 @@ use sim::measure::figures::{Distribution, Figure, Figures, Unit};
 use sim::run::batch::{Job, play_all};
 use sim::run::scenarios::{ALL, Scenario};
 
-use super::{bar, parallel_jobs, scenario};
+use super::{parallel_jobs, parse_scenario, progress_bar};
 
 /// Arguments of `sim measure`.
 #[derive(Args)]
-pub struct Measure {
+pub struct MeasureArgs {
     /// Scenario; repeat the option for several. Default: all.
-    #[arg(long, value_parser = scenario)]
+    #[arg(long, value_parser = parse_scenario)]
     scenario: Vec<&'static Scenario>,
     /// First seed.
     #[arg(long, default_value_t = 1)]
@@ -35,99 +35,100 @@ pub struct Measure {
 }
 
 /// The samples of one scenario.
-struct Measured {
+struct ScenarioResult {
     scenario: &'static Scenario,
     figures: Figures,
-    failed: Vec<u64>,
+    failed_seeds: Vec<u64>,
 }
 
 /// Measures the chosen scenarios; returns whether all runs passed.
-pub fn measure(measure: &Measure) -> Result<bool> {
-    let scenarios: Vec<&'static Scenario> = if measure.scenario.is_empty() {
+pub fn measure(args: &MeasureArgs) -> Result<bool> {
+    let scenarios: Vec<&'static Scenario> = if args.scenario.is_empty() {
         ALL.iter().collect()
     } else {
-        measure.scenario.clone()
+        args.scenario.clone()
     };
     let bar = std::io::stderr()
         .is_terminal()
-        .then(|| bar(scenarios.len() * usize::try_from(measure.seeds).unwrap_or(usize::MAX)));
+        .then(|| progress_bar(scenarios.len() * usize::try_from(args.seeds).unwrap_or(usize::MAX)));
     let mut results = Vec::new();
     for scenario in scenarios {
-        results.push(measure_scenario(measure, scenario, bar.as_ref()));
+        results.push(measure_scenario(args, scenario, bar.as_ref()));
     }
     if let Some(bar) = bar {
         bar.finish_and_clear();
     }
     let mut out = std::io::stdout().lock();
-    if measure.json {
+    if args.json {
         let results: Vec<Value> = results
             .iter()
-            .map(|result| to_json(measure, result))
+            .map(|result| to_json(args, result))
             .collect();
         writeln!(out, "{}", serde_json::to_string_pretty(&results)?)?;
     } else {
         write!(out, "{}", table(&results))?;
     }
-    Ok(results.iter().all(|result| result.failed.is_empty()))
+    Ok(results.iter().all(|result| result.failed_seeds.is_empty()))
 }
 
 fn measure_scenario(
-    measure: &Measure,
+    args: &MeasureArgs,
     scenario: &'static Scenario,
     bar: Option<&indicatif::ProgressBar>,
-) -> Measured {
-    let seeds = measure.seed..measure.seed.saturating_add(measure.seeds);
+) -> ScenarioResult {
+    let seeds = args.seed..args.seed.saturating_add(args.seeds);
     let job = |seed| Job {
         scenario,
         seed,
         schedule: None,
-        probed: true,
+        probes_outages: true,
     };
     let jobs: Vec<Job<'_>> = seeds.map(job).collect();
-    let mut measured = Measured {
+    let mut result = ScenarioResult {
         scenario,
         figures: Figures::default(),
-        failed: Vec::new(),
+        failed_seeds: Vec::new(),
     };
-    play_all(&jobs, parallel_jobs(measure.jobs), |job, played| {
+    play_all(&jobs, parallel_jobs(args.jobs), |job, run_result| {
         if let Some(bar) = bar {
             bar.set_message(scenario.name);
             bar.inc(1);
         }
-        if let Some(failure) = &played.failure {
+        if let Some(failure) = &run_result.failure {
             let (name, seed) = (scenario.name, job.seed);
             eprintln!("{name} {seed} FAILED: {failure}");
             eprintln!(
                 "repeat it with: cargo run --profile sim -p sim -- measure --scenario {name} --seed {seed} --seeds 1"
             );
-            measured.failed.push(seed);
+            result.failed_seeds.push(seed);
         } else {
-            measured.figures.merge(&played.figures);
+            result.figures.merge(&run_result.figures);
         }
+        // Continue with the next run, even after a failure.
         true
     });
-    measured
+    result
 }
 
-fn with_unit(figure: Figure, value: u64) -> String {
+fn format_with_unit(figure: Figure, value: u64) -> String {
     match figure.unit() {
         Unit::Milliseconds => format!("{:.2} s", value as f64 / 1_000.0),
         Unit::Count => value.to_string(),
     }
 }
 
-/// Prints the distributions as a Markdown table.
-fn table(results: &[Measured]) -> String {
+/// Formats the distributions as a Markdown table.
+fn table(results: &[ScenarioResult]) -> String {
     let mut text = String::from("| scenario | figure | samples | p50 | p99 | max |\n");
     text.push_str("|---|---|---:|---:|---:|---:|\n");
-    for Measured {
+    for ScenarioResult {
         scenario, figures, ..
     } in results
     {
         for (figure, distribution) in figures.distributions() {
             let Distribution { samples, .. } = distribution;
             let [p50, p99, max] = [distribution.p50, distribution.p99, distribution.max]
-                .map(|value| with_unit(figure, value));
+                .map(|value| format_with_unit(figure, value));
             let (name, figure) = (scenario.name, figure.name());
             let row = [name, figure, &samples.to_string(), &p50, &p99, &max];
             text.extend(["| ", &row.join(" | "), " |\n"]);
@@ -136,7 +137,7 @@ fn table(results: &[Measured]) -> String {
     text
 }
 
-fn to_json(measure: &Measure, measured: &Measured) -> Value {
+fn to_json(args: &MeasureArgs, result: &ScenarioResult) -> Value {
     let figure = |(figure, distribution): (Figure, Distribution)| {
         let unit = match figure.unit() {
             Unit::Milliseconds => "ms",
@@ -152,11 +153,11 @@ fn to_json(measure: &Measure, measured: &Measured) -> Value {
         })
     };
     json!({
-        "scenario": measured.scenario.name,
-        "firstSeed": measure.seed,
-        "seeds": measure.seeds,
-        "failed": measured.failed,
-        "figures": measured.figures.distributions().map(figure).collect::<Vec<_>>(),
+        "scenario": result.scenario.name,
+        "firstSeed": args.seed,
+        "seeds": args.seeds,
+        "failed": result.failed_seeds,
+        "figures": result.figures.distributions().map(figure).collect::<Vec<_>>(),
     })
 }
 
@@ -169,14 +170,14 @@ mod tests {
     #[test]
     fn a_table_has_a_row_for_each_figure_that_was_measured() {
         let mut figures = Figures::default();
-        figures.time(Figure::Failover, Duration::from_millis(640));
-        figures.count(Figure::LostWrites, 2);
-        let measured = Measured {
+        figures.add_time(Figure::Failover, Duration::from_millis(640));
+        figures.add_count(Figure::LostWrites, 2);
+        let result = ScenarioResult {
             scenario: &ALL[0],
             figures,
-            failed: Vec::new(),
+            failed_seeds: Vec::new(),
         };
-        let table = table(&[measured]);
+        let table = table(&[result]);
         let rows: Vec<&str> = table.lines().skip(2).collect();
         let name = ALL[0].name;
         assert_eq!(

@@ -16,7 +16,7 @@ use sim::run::scenarios::{ALL, Scenario, find};
 const TAIL_LINES: usize = 40;
 
 /// Parses a scenario's name.
-pub fn scenario(name: &str) -> Result<&'static Scenario, String> {
+pub fn parse_scenario(name: &str) -> Result<&'static Scenario, String> {
     find(name).ok_or_else(|| {
         let names: Vec<&str> = ALL.iter().map(|scenario| scenario.name).collect();
         format!("there are {}", names.join(", "))
@@ -29,8 +29,8 @@ fn parallel_jobs(requested: Option<usize>) -> usize {
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, std::num::NonZero::get))
 }
 
-/// The progress bar of a batch.
-fn bar(length: usize) -> ProgressBar {
+/// The progress bar for a batch of `length` runs.
+fn progress_bar(length: usize) -> ProgressBar {
     let bar = ProgressBar::new(length as u64);
     let template = "{bar:30.cyan} {pos}/{len} {msg} {elapsed} (left: {eta})";
     let style = ProgressStyle::with_template(template);
@@ -38,11 +38,11 @@ fn bar(length: usize) -> ProgressBar {
     bar
 }
 
-/// Prints the names of all scenarios.
+/// Prints the name and description of each scenario.
 pub fn list() -> Result<bool> {
     let mut out = std::io::stdout().lock();
     for scenario in ALL {
-        writeln!(out, "{:<17} {}", scenario.name, scenario.about)?;
+        writeln!(out, "{:<17} {}", scenario.name, scenario.description)?;
     }
     Ok(true)
 }

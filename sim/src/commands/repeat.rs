@@ -8,13 +8,13 @@ use clap::Args;
 use sim::run::play::{divergence, play};
 use sim::run::scenarios::Scenario;
 
-use super::{TAIL_LINES, scenario};
+use super::{TAIL_LINES, parse_scenario};
 
 /// Arguments of `sim repeat`.
 #[derive(Args)]
-pub struct Repeat {
+pub struct RepeatArgs {
     /// Scenario.
-    #[arg(long, value_parser = scenario)]
+    #[arg(long, value_parser = parse_scenario)]
     scenario: &'static Scenario,
     /// First seed.
     #[arg(long, default_value_t = 1)]
@@ -27,29 +27,30 @@ pub struct Repeat {
     once: bool,
 }
 
-/// Runs each seed in two processes at once and compares the traces byte for byte.
-pub fn repeat(repeat: &Repeat) -> Result<bool> {
-    if repeat.once {
-        let played = play(repeat.scenario, repeat.seed);
+/// Runs each seed in two processes at once and compares the traces byte for byte. Returns whether the traces of every
+/// seed were identical.
+pub fn repeat(args: &RepeatArgs) -> Result<bool> {
+    if args.once {
+        let run_result = play(args.scenario, args.seed);
         let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-        for line in &played.lines {
+        for line in &run_result.lines {
             writeln!(out, "{line}")?;
         }
         return Ok(true);
     }
     let (mut identical, mut diverged) = (0, 0);
-    for seed in repeat.seed..repeat.seed.saturating_add(repeat.seeds) {
-        if is_seed_repeatable(repeat.scenario, seed)? {
+    for seed in args.seed..args.seed.saturating_add(args.seeds) {
+        if is_seed_repeatable(args.scenario, seed)? {
             identical += 1;
         } else {
             diverged += 1;
         }
     }
-    let name = repeat.scenario.name;
-    let last = repeat.seed.saturating_add(repeat.seeds) - 1;
+    let name = args.scenario.name;
+    let last_seed = args.seed.saturating_add(args.seeds) - 1;
     println!(
-        "{name}: {identical} passed, {diverged} failed; seeds {} to {last}, each in two processes",
-        repeat.seed
+        "{name}: {identical} passed, {diverged} failed; seeds {} to {last_seed}, each in two processes",
+        args.seed
     );
     Ok(diverged == 0)
 }
@@ -59,7 +60,7 @@ fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
         spawn_traced_run(scenario, seed)?,
         spawn_traced_run(scenario, seed)?,
     );
-    let read = |child: std::process::Child| -> Result<Vec<String>> {
+    let read_trace = |child: std::process::Child| -> Result<Vec<String>> {
         let output = child.wait_with_output()?;
         ensure!(
             output.status.success(),
@@ -69,10 +70,10 @@ fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
         let text = String::from_utf8(output.stdout).context("the trace is not UTF-8")?;
         Ok(text.lines().map(str::to_owned).collect())
     };
-    let (first, second) = (read(first)?, read(second)?);
+    let (first, second) = (read_trace(first)?, read_trace(second)?);
     let mut out = std::io::stdout().lock();
     let name = scenario.name;
-    let Some((line, one, other)) = divergence(&first, &second) else {
+    let Some((line_number, first_line, second_line)) = divergence(&first, &second) else {
         let lines = first.len();
         writeln!(
             out,
@@ -80,13 +81,13 @@ fn is_seed_repeatable(scenario: &Scenario, seed: u64) -> Result<bool> {
         )?;
         return Ok(lines > 0);
     };
-    for before in &first[line.saturating_sub(TAIL_LINES)..line - 1] {
-        writeln!(out, "  {before}")?;
+    for common_line in &first[line_number.saturating_sub(TAIL_LINES)..line_number - 1] {
+        writeln!(out, "  {common_line}")?;
     }
-    let end = "(the trace has ended)".to_owned();
-    writeln!(out, "- {}", one.unwrap_or_else(|| end.clone()))?;
-    writeln!(out, "+ {}", other.unwrap_or(end))?;
-    writeln!(out, "{name} {seed}: two processes part at line {line}")?;
+    let end_marker = "(the trace has ended)".to_owned();
+    writeln!(out, "- {}", first_line.unwrap_or_else(|| end_marker.clone()))?;
+    writeln!(out, "+ {}", second_line.unwrap_or(end_marker))?;
+    writeln!(out, "{name} {seed}: two processes part at line {line_number}")?;
     Ok(false)
 }
 

@@ -10,27 +10,32 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
 use sim::measure::coverage::Coverage;
-use sim::measure::summary::{Summary, wall};
+use sim::measure::summary::{Summary, wall_clock_now};
 use sim::run::batch::{Job, play_all};
 use sim::run::minimise::minimise;
-use sim::run::play::{Played, command, play_with};
-use sim::run::scenarios::{ALL, COVERING_SEEDS, Scenario};
+use sim::run::play::{RunResult, play_with, repeat_command};
+use sim::run::scenarios::{ALL, FULL_COVERAGE_SEEDS_MIN, Scenario};
 use sim::world::faults::Schedule;
 
-use super::{TAIL_LINES, bar, parallel_jobs, scenario};
+use super::{TAIL_LINES, parallel_jobs, parse_scenario, progress_bar};
 
-/// Without a progress bar, larger batches print their progress in steps of this many percent.
+/// Without a progress bar, batches of more than [`LISTED_RUNS_MAX`] runs print their progress in steps of this many
+/// percent.
 const PROGRESS_STEP_PERCENT: usize = 5;
 /// Batches of at most this size print one line per run.
 const LISTED_RUNS_MAX: usize = 50;
 /// A batch ends after this many failures, because more of them show nothing new.
 const FAILURES_MAX: usize = 10;
+/// Makes [`play_with`] record a trace.
+const WITH_TRACE: bool = true;
+/// Makes [`play_with`] record no trace, which is faster.
+const WITHOUT_TRACE: bool = false;
 
 /// Arguments of `sim run`.
 #[derive(Args)]
-pub struct Run {
+pub struct RunArgs {
     /// Scenario; repeat the option for several. Default: all.
-    #[arg(long, value_parser = scenario)]
+    #[arg(long, value_parser = parse_scenario)]
     scenario: Vec<&'static Scenario>,
     /// First seed.
     #[arg(long, default_value_t = 1)]
@@ -61,12 +66,13 @@ struct Totals {
     runs: usize,
     simulated: Duration,
     took: Duration,
+    /// The scenario, seed and failure message of each failed run.
     failed: Vec<(&'static Scenario, u64, String)>,
-    /// Coverage by scenario, because each scenario must reach its own branches.
+    /// Coverage by scenario, because each scenario has its own required coverage counters.
     coverage: BTreeMap<&'static str, Coverage>,
 }
 
-impl Run {
+impl RunArgs {
     fn scenarios(&self) -> Vec<&'static Scenario> {
         if self.scenario.is_empty() {
             ALL.iter().collect()
@@ -97,10 +103,10 @@ impl Run {
 }
 
 /// Runs the chosen scenarios; returns whether all runs passed.
-pub fn run(run: &Run) -> Result<bool> {
-    let scenarios = run.scenarios();
-    let schedule = run.schedule.as_ref();
-    let seeds = run.seed..run.seed.saturating_add(run.seeds);
+pub fn run(args: &RunArgs) -> Result<bool> {
+    let scenarios = args.scenarios();
+    let schedule = args.schedule.as_ref();
+    let seeds = args.seed..args.seed.saturating_add(args.seeds);
     let jobs: Vec<Job<'_>> = scenarios
         .iter()
         .flat_map(|scenario| {
@@ -108,57 +114,57 @@ pub fn run(run: &Run) -> Result<bool> {
                 scenario,
                 seed,
                 schedule,
-                probed: false,
+                probes_outages: false,
             })
         })
         .collect();
-    let totals = play(run, &jobs)?;
+    let totals = play_and_report(args, &jobs)?;
     let mut has_passed = totals.failed.is_empty();
-    let last = jobs.last().map(|job| (job.scenario, job.seed));
+    let last_run = jobs.last().map(|job| (job.scenario, job.seed));
     let first_failed = totals
         .failed
         .first()
         .map(|(scenario, seed, _)| (*scenario, *seed));
     if let Some((scenario, seed)) = first_failed {
-        explain_failure(run, scenario, seed)?;
-    } else if let (Some(_), Some((scenario, seed))) = (&run.trace, last) {
-        write_trace(run, &play_with(scenario, seed, schedule, true))?;
+        explain_failure(args, scenario, seed)?;
+    } else if let (Some(_), Some((scenario, seed))) = (&args.trace, last_run) {
+        write_trace(args, &play_with(scenario, seed, schedule, WITH_TRACE))?;
     }
-    print_summary(run, &scenarios, &totals)?;
+    print_summary(args, &scenarios, &totals)?;
     // With an explicit schedule, a scenario is not required to reach its coverage counters.
-    if run.schedule.is_none() && run.seeds >= COVERING_SEEDS {
-        has_passed &= check_coverage(run, &scenarios, &totals);
+    if args.schedule.is_none() && args.seeds >= FULL_COVERAGE_SEEDS_MIN {
+        has_passed &= check_coverage(args, &scenarios, &totals);
     }
     Ok(has_passed)
 }
 
 /// Prints the required coverage counters that each scenario did not reach. Returns true if none is missing.
-fn check_coverage(run: &Run, scenarios: &[&'static Scenario], totals: &Totals) -> bool {
+fn check_coverage(args: &RunArgs, scenarios: &[&'static Scenario], totals: &Totals) -> bool {
     let mut is_covered = true;
     for scenario in scenarios {
         let missing = totals
             .coverage_of(scenario)
-            .missing(scenario.covers.iter().copied())
+            .missing(scenario.required_coverage.iter().copied())
             .join(", ");
         if !missing.is_empty() {
             is_covered = false;
             println!(
                 "{}: in {} seeds never happened: {missing}",
-                scenario.name, run.seeds
+                scenario.name, args.seeds
             );
         }
     }
     is_covered
 }
 
-fn play(run: &Run, jobs: &[Job<'_>]) -> Result<Totals> {
-    let bar = std::io::stderr().is_terminal().then(|| bar(jobs.len()));
-    let began = wall();
+fn play_and_report(args: &RunArgs, jobs: &[Job<'_>]) -> Result<Totals> {
+    let bar = std::io::stderr().is_terminal().then(|| progress_bar(jobs.len()));
+    let began = wall_clock_now();
     let mut totals = Totals::default();
     let mut print_error = None;
-    play_all(jobs, parallel_jobs(run.jobs), |job, played| {
-        totals.add(job, &played);
-        let result = report(run, job, &played, jobs.len(), &totals, bar.as_ref());
+    play_all(jobs, parallel_jobs(args.jobs), |job, run_result| {
+        totals.add(job, &run_result);
+        let result = report(args, job, &run_result, jobs.len(), &totals, bar.as_ref());
         print_error = result.err();
         print_error.is_none() && totals.failed.len() < FAILURES_MAX
     });
@@ -170,12 +176,12 @@ fn play(run: &Run, jobs: &[Job<'_>]) -> Result<Totals> {
 }
 
 impl Totals {
-    fn add(&mut self, job: &Job<'_>, played: &Played) {
+    fn add(&mut self, job: &Job<'_>, run_result: &RunResult) {
         self.runs += 1;
-        self.simulated += played.simulated;
+        self.simulated += run_result.simulated;
         let coverage = self.coverage.entry(job.scenario.name).or_default();
-        coverage.merge(&played.coverage);
-        if let Some(failure) = &played.failure {
+        coverage.merge(&run_result.coverage);
+        if let Some(failure) = &run_result.failure {
             self.failed.push((job.scenario, job.seed, failure.clone()));
         }
     }
@@ -195,7 +201,7 @@ impl Totals {
         total_coverage
     }
 
-    fn faults(&self) -> u64 {
+    fn fault_count(&self) -> u64 {
         self.coverage
             .values()
             .map(|coverage| coverage.sum("fault"))
@@ -206,7 +212,7 @@ impl Totals {
         format!(
             "{:.2} h simulated, {} faults, {} failed",
             self.simulated.as_secs_f64() / 3_600.0,
-            self.faults(),
+            self.fault_count(),
             self.failed.len()
         )
     }
@@ -214,23 +220,23 @@ impl Totals {
 
 /// Prints the result of one run.
 fn report(
-    run: &Run,
+    args: &RunArgs,
     job: &Job<'_>,
-    played: &Played,
+    run_result: &RunResult,
     total_runs: usize,
     totals: &Totals,
     bar: Option<&ProgressBar>,
 ) -> Result<()> {
     let (name, seed) = (job.scenario.name, job.seed);
-    let (simulated, real) = (played.simulated.as_secs_f64(), played.took.as_secs_f64());
+    let (simulated, real) = (run_result.simulated.as_secs_f64(), run_result.took.as_secs_f64());
     let mut text = Vec::new();
-    if run.verbose {
-        let traced = play_with(job.scenario, seed, job.schedule, true);
+    if args.verbose {
+        let traced = play_with(job.scenario, seed, job.schedule, WITH_TRACE);
         for line in &traced.lines {
             writeln!(text, "{line}")?;
         }
     }
-    if let Some(failure) = &played.failure {
+    if let Some(failure) = &run_result.failure {
         writeln!(
             text,
             "{name} {seed}: FAILED after {simulated:.1} s: {failure}"
@@ -238,7 +244,7 @@ fn report(
         writeln!(
             text,
             "repeat it with: {}{}",
-            command(job.scenario, seed),
+            repeat_command(job.scenario, seed),
             schedule_option(job.schedule)
         )?;
     } else if total_runs <= LISTED_RUNS_MAX && bar.is_none() {
@@ -271,28 +277,28 @@ fn schedule_option(schedule: Option<&Schedule>) -> String {
 }
 
 /// Runs a failed seed again with a trace, prints the trace's end, and shrinks the schedule if requested.
-fn explain_failure(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<()> {
-    let schedule = run.schedule.as_ref();
-    let traced = play_with(scenario, seed, schedule, true);
+fn explain_failure(args: &RunArgs, scenario: &'static Scenario, seed: u64) -> Result<()> {
+    let schedule = args.schedule.as_ref();
+    let traced = play_with(scenario, seed, schedule, WITH_TRACE);
     ensure!(
         traced.failure.is_some(),
         "{} {seed} failed, and does not when it is traced: the simulation is not deterministic",
         scenario.name
     );
-    write_trace(run, &traced)?;
-    if !run.verbose {
+    write_trace(args, &traced)?;
+    if !args.verbose {
         for line in &traced.lines[traced.lines.len().saturating_sub(TAIL_LINES)..] {
             println!("{line}");
         }
     }
-    if !run.minimise {
+    if !args.minimise {
         return Ok(());
     }
-    let drawn = schedule.map_or_else(|| scenario.plan(seed).schedule, Clone::clone);
+    let full_schedule = schedule.map_or_else(|| scenario.plan(seed).schedule, Clone::clone);
     let mut tries = 0_u64;
-    let smallest = minimise(&drawn, |smaller| {
+    let smallest = minimise(&full_schedule, |smaller| {
         tries += 1;
-        let fails = play_with(scenario, seed, Some(smaller), false)
+        let fails = play_with(scenario, seed, Some(smaller), WITHOUT_TRACE)
             .failure
             .is_some();
         eprintln!(
@@ -302,15 +308,15 @@ fn explain_failure(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<
         );
         fails
     });
-    let failure = play_with(scenario, seed, Some(&smallest), false).failure;
-    println!("{} of {} faults are needed:", smallest.len(), drawn.len());
+    let failure = play_with(scenario, seed, Some(&smallest), WITHOUT_TRACE).failure;
+    println!("{} of {} faults are needed:", smallest.len(), full_schedule.len());
     for planned in smallest.faults() {
         println!("  {planned}");
     }
     println!("with them: {}", failure.unwrap_or_default());
     println!(
         "repeat it with: {}{}",
-        command(scenario, seed),
+        repeat_command(scenario, seed),
         schedule_option(Some(&smallest))
     );
     Ok(())
@@ -318,7 +324,7 @@ fn explain_failure(run: &Run, scenario: &'static Scenario, seed: u64) -> Result<
 
 /// Prints the coverage of all runs and, if there are several scenarios, the faults of each. The last line is the
 /// summary that `tests/run` parses.
-fn print_summary(run: &Run, scenarios: &[&'static Scenario], totals: &Totals) -> Result<()> {
+fn print_summary(args: &RunArgs, scenarios: &[&'static Scenario], totals: &Totals) -> Result<()> {
     let mut out = std::io::stdout().lock();
     write!(out, "{}", totals.total_coverage())?;
     if scenarios.len() > 1 {
@@ -327,8 +333,8 @@ fn print_summary(run: &Run, scenarios: &[&'static Scenario], totals: &Totals) ->
         }
     }
     for (scenario, seed, failure) in &totals.failed {
-        let first = failure.lines().next().unwrap_or_default();
-        writeln!(out, "failed: {} {seed}: {first}", scenario.name)?;
+        let first_line = failure.lines().next().unwrap_or_default();
+        writeln!(out, "failed: {} {seed}: {first_line}", scenario.name)?;
     }
     let name = match scenarios {
         [one] => one.name.to_owned(),
@@ -336,14 +342,14 @@ fn print_summary(run: &Run, scenarios: &[&'static Scenario], totals: &Totals) ->
         selected => format!("{} scenarios", selected.len()),
     };
     let summary = Summary {
-        first: run.seed,
-        seeds: run.seeds,
+        first_seed: args.seed,
+        seeds: args.seeds,
         passed: (totals.runs - totals.failed.len()) as u64,
         failed: totals.failed.len() as u64,
         simulated: totals.simulated,
         took: totals.took,
     };
-    writeln!(out, "{name}: {summary}, {} faults", totals.faults())?;
+    writeln!(out, "{name}: {summary}, {} faults", totals.fault_count())?;
     Ok(())
 }
 
@@ -358,11 +364,11 @@ fn fault_summary(scenario: &Scenario, totals: &Totals) -> String {
     format!("{}: {total} faults: {by_kind}", scenario.name)
 }
 
-fn write_trace(run: &Run, played: &Played) -> Result<()> {
-    let Some(path) = &run.trace else {
+fn write_trace(args: &RunArgs, run_result: &RunResult) -> Result<()> {
+    let Some(path) = &args.trace else {
         return Ok(());
     };
-    let mut text = played.lines.join("\n");
+    let mut text = run_result.lines.join("\n");
     text.push('\n');
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -8,8 +8,9 @@ use std::time::Duration;
 use super::coverage::Coverage;
 use super::run::{Failure, Outcome, play};
 
-/// In batches of at least this many runs, every fault and every branch must have happened.
-pub const COVERED_FROM_RUNS: u64 = 5_000;
+/// In batches of at least this many runs, every fault and every counted branch of the code (`coverage.rs`) must have
+/// happened.
+pub const FULL_COVERAGE_RUNS_MIN: u64 = 5_000;
 
 /// The result of many runs.
 #[derive(Clone, Debug, Default)]
@@ -23,8 +24,8 @@ pub struct Batch {
     /// Simulated time of all runs.
     pub simulated: Duration,
     /// The longest time from the end of the faults until the cluster worked again.
-    pub recovered_in_max: Duration,
-    /// Number of steps of the core.
+    pub longest_recovery: Duration,
+    /// Number of steps that the consensus cores made.
     pub steps: u64,
 }
 
@@ -33,20 +34,20 @@ impl Batch {
         self.runs += 1;
         self.coverage.merge(&outcome.coverage);
         self.simulated += outcome.simulated;
-        self.recovered_in_max = self.recovered_in_max.max(outcome.recovered_in);
+        self.longest_recovery = self.longest_recovery.max(outcome.recovered_in);
         self.steps += outcome.steps;
-        let is_earlier = |failure: &Failure| {
+        let has_lowest_seed = |failure: &Failure| {
             let recorded = self.failure.as_ref();
             recorded.is_none_or(|recorded| failure.seed < recorded.seed)
         };
-        if let Some(failure) = outcome.failure.filter(is_earlier) {
+        if let Some(failure) = outcome.failure.filter(has_lowest_seed) {
             self.failure = Some(failure);
         }
     }
 
     /// The faults and branches that never happened. Empty if a run failed, or if there were too few runs to judge.
-    pub fn missed(&self) -> Vec<&'static str> {
-        if self.runs < COVERED_FROM_RUNS || self.failure.is_some() {
+    pub fn missing_coverage(&self) -> Vec<&'static str> {
+        if self.runs < FULL_COVERAGE_RUNS_MIN || self.failure.is_some() {
             return Vec::new();
         }
         self.coverage.never_reached()
@@ -55,19 +56,19 @@ impl Batch {
 
 /// Runs the seeds until one fails. `progress` gets the number of finished runs, from any thread.
 pub fn run(seeds: Range<u64>, threads: usize, progress: &(dyn Fn(u64) + Sync)) -> Batch {
-    let next = AtomicU64::new(seeds.start);
-    let failed = AtomicBool::new(false);
+    let next_seed = AtomicU64::new(seeds.start);
+    let has_failed = AtomicBool::new(false);
     let total = Mutex::new(Batch::default());
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
-                while !failed.load(Ordering::Relaxed) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                while !has_failed.load(Ordering::Relaxed) {
+                    let seed = next_seed.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end {
                         return;
                     }
                     let outcome = play(seed, None);
-                    failed.fetch_or(outcome.failure.is_some(), Ordering::Relaxed);
+                    has_failed.fetch_or(outcome.failure.is_some(), Ordering::Relaxed);
                     let mut total = total.lock().expect("no holder of the lock panics");
                     total.add(outcome);
                     progress(total.runs);

@@ -20,10 +20,10 @@ impl World {
         let began = self.now;
         self.end_faults();
         self.end_requests();
-        let before = self.history.committed_up_to();
-        let mut checks = 0;
+        let committed_before = self.history.committed_up_to();
+        let mut check_count = 0;
         while self.failure.is_none() && !self.has_reached_step_limit() {
-            if self.history.committed_up_to() > before && self.is_healthy() {
+            if self.history.committed_up_to() > committed_before && self.is_healthy() {
                 break;
             }
             if self.now.saturating_sub(began) > HEALTHY_TIMEOUT {
@@ -34,16 +34,17 @@ impl World {
                 );
                 break;
             }
-            checks += 1;
-            if checks % CHECKS_PER_WRITE == 0
+            check_count += 1;
+            if check_count % CHECKS_PER_WRITE == 0
                 && let Some(leader) = self.leader()
             {
-                self.write(leader, 1);
+                let command_count = 1;
+                self.write(leader, command_count);
             }
             let until = self.now + CHECK_INTERVAL;
             self.run_until(until);
         }
-        self.audit();
+        self.audit_logs();
         self.check_final_state();
         self.now.saturating_sub(began)
     }
@@ -57,7 +58,7 @@ impl World {
     }
 
     /// Whether a leader has committed its whole log, including an entry of its own term, and every living member
-    /// follows it and has applied the same entries.
+    /// follows it and has applied the same entries. No member may have an unanswered read.
     fn is_healthy(&self) -> bool {
         let Some(leader) = self.leader().and_then(|id| self.peers.get(&id)) else {
             return false;
@@ -90,12 +91,12 @@ impl World {
             return;
         };
         let applied = (leader.machine.applied, &leader.machine.store);
-        let compared = self.state.compare(id, &leader.machine.store);
-        let durability = self
+        let state_verdict = self.state_checker.compare(id, &leader.machine.store);
+        let durability_verdict = self
             .clients
             .acknowledged
-            .check(&self.state.model, &self.history, applied);
-        for (property, verdict) in [("state_machine", compared), ("acknowledged", durability)] {
+            .check(&self.state_checker.model, &self.history, applied);
+        for (property, verdict) in [("state_machine", state_verdict), ("acknowledged", durability_verdict)] {
             if let Err(text) = verdict {
                 self.fail(property, text);
             }

@@ -1,7 +1,7 @@
 //! [`Clients`]: the simulated clients. They write through the peer that seems to be the leader, and retry with the same
 //! proposal id. They read from any peer, and they watch.
 //!
-//! A write is acknowledged when the peer that accepted it applies the entry with its index and term, not earlier.
+//! A write is acknowledged only when the peer that accepted the write applies an entry with the write's index and term.
 //! The checkers compare the cluster's later state with the responses that clients received.
 
 use std::collections::BTreeMap;
@@ -15,8 +15,8 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use super::checkers::acknowledged::Acknowledged;
 use super::checkers::reads::Reads;
 use super::checkers::{Cause, CauseKind, Verdict, watches};
-use super::coverage::Mark;
-use super::peer::Machine;
+use super::coverage::Counter;
+use super::peer::StateMachine;
 use super::world::World;
 
 /// Number of commands in a burst; together they exceed the limit for uncommitted bytes.
@@ -33,10 +33,13 @@ struct Write {
 /// Pending requests.
 #[derive(Debug, Default)]
 pub struct Clients {
-    next: u64,
+    /// The last number that was given to a write, or used as the tag of a request.
+    last_number: u64,
     /// Writes that are not acknowledged, by their number.
     unacknowledged: BTreeMap<u64, Write>,
+    /// The numbers of the writes in each proposal that the core has not answered yet.
     proposed: BTreeMap<Tag, Vec<u64>>,
+    /// The term and number of the accepted writes that wait for a peer to apply an index.
     waiting: BTreeMap<(PeerId, Index), Vec<(Term, u64)>>,
     pub(super) reads: Reads,
     pub(super) acknowledged: Acknowledged,
@@ -44,32 +47,32 @@ pub struct Clients {
 
 impl Clients {
     fn next_number(&mut self) -> u64 {
-        self.next += 1;
-        self.next
+        self.last_number += 1;
+        self.last_number
     }
 
     /// Forgets the requests to a peer that died.
     pub(super) fn forget(&mut self, peer: PeerId) {
-        self.waiting.retain(|(at, _), _| *at != peer);
+        self.waiting.retain(|(asked_peer, _), _| *asked_peer != peer);
         self.reads.forget(peer);
     }
 }
 
 impl World {
     /// Makes one random request.
-    pub(super) fn request(&mut self) {
-        let Some(peer) = self.any_running() else {
+    pub(super) fn send_random_request(&mut self) {
+        let Some(peer) = self.random_running_peer() else {
             return;
         };
         match self.rng.random_range(0..100) {
             0..40 => {
                 let likely_leader = self.self_declared_leader().unwrap_or(peer);
-                let to = if self.chance(800) {
+                let to = if self.chance_per_mille(800) {
                     likely_leader
                 } else {
                     peer
                 };
-                let count = if self.chance(60) {
+                let count = if self.chance_per_mille(60) {
                     BURST_COMMANDS
                 } else {
                     self.rng.random_range(1..4)
@@ -99,7 +102,7 @@ impl World {
             .peers
             .get(&to)
             .is_some_and(|p| p.raft.leader() == Some(to));
-        self.coverage.mark_if(Mark::ProposedToFollower, !is_leader);
+        self.coverage.increment_if(Counter::ProposedToFollower, !is_leader);
         let tag = self.clients.next_number();
         let unacknowledged = &self.clients.unacknowledged;
         let payloads = numbers
@@ -126,11 +129,12 @@ impl World {
             return;
         };
         let to = self.self_declared_leader().unwrap_or(peer);
-        self.coverage.mark(Mark::Retried);
+        self.coverage.increment(Counter::Retried);
         self.propose(to, vec![number]);
     }
 
     /// Creates a command that writes one or two keys. Some commands are conditional on the first key's revision.
+    /// Returns the number of the write.
     fn new_command(&mut self) -> u64 {
         let number = self.clients.next_number();
         let mut keys = KEYS.choose_multiple(&mut self.rng, 2).copied();
@@ -148,11 +152,12 @@ impl World {
         }
         let mut compare = Vec::new();
         if self.rng.random_ratio(1, 3) {
-            let seen = self.state.model.rows.get(first).map_or(0, |row| row.1);
+            let current_revision = self.state_checker.model.rows.get(first).map_or(0, |row| row.mod_revision);
+            // An offset of 1 makes the comparison fail, unless the key changes in the meantime.
             let revision_offset = u64::from(self.rng.random_ratio(1, 3));
             compare.push(Compare {
                 key: first.to_owned(),
-                mod_revision: seen + revision_offset,
+                mod_revision: current_revision + revision_offset,
             });
         }
         let id = ProposalId {
@@ -178,8 +183,8 @@ impl World {
     /// Asks a peer for a linearizable read.
     pub(super) fn read(&mut self, peer: PeerId) {
         let tag = self.clients.next_number();
-        let floor = (self.history.committed_up_to(), self.state.model.revision);
-        self.clients.reads.on_request(tag, peer, floor);
+        let lower_bounds = (self.history.committed_up_to(), self.state_checker.model.revision);
+        self.clients.reads.on_request(tag, peer, lower_bounds);
         self.step(peer, Input::Read(tag), Cause::new(CauseKind::Other));
     }
 
@@ -190,9 +195,9 @@ impl World {
         let machine = &node.machine;
         let after = self.rng.random_range(0..=machine.store.revision());
         let prefix = *["", "a", "a/", "b/"].choose(&mut self.rng).unwrap_or(&"");
-        match watches::check(peer, machine, &self.state.changes, (after, prefix)) {
-            Ok(true) => self.coverage.mark(Mark::WatchServed),
-            Ok(false) => self.coverage.mark(Mark::WatchCompacted),
+        match watches::check(peer, machine, &self.state_checker.changes, (after, prefix)) {
+            Ok(true) => self.coverage.increment(Counter::WatchServed),
+            Ok(false) => self.coverage.increment(Counter::WatchCompacted),
             Err(text) => self.fail("watches", text),
         }
     }
@@ -214,12 +219,12 @@ impl World {
     }
 
     fn count_refusal(&mut self, refusal: &Rejected) {
-        self.coverage.mark(match refusal {
-            Rejected::NotLeader { .. } => Mark::RefusedNotLeader,
-            Rejected::Overloaded => Mark::RefusedOverloaded,
-            Rejected::Transferring => Mark::RefusedTransferring,
-            Rejected::ChangeInFlight => Mark::RefusedInFlight,
-            Rejected::InvalidChange(_) => Mark::RefusedInvalid,
+        self.coverage.increment(match refusal {
+            Rejected::NotLeader { .. } => Counter::RefusedNotLeader,
+            Rejected::Overloaded => Counter::RefusedOverloaded,
+            Rejected::Transferring => Counter::RefusedTransferring,
+            Rejected::ChangeInFlight => Counter::RefusedChangeInFlight,
+            Rejected::InvalidChange(_) => Counter::RefusedInvalid,
         });
     }
 
@@ -232,28 +237,28 @@ impl World {
         applied: Option<&Applied>,
     ) -> Verdict {
         if let Some(Applied { outcome, events }) = applied {
-            let conflict = matches!(outcome, Outcome::Conflict { .. });
-            self.coverage.mark_if(Mark::Conflicted, conflict);
-            let is_older = matches!(outcome, Outcome::Committed { revision } if *revision < self.state.model.revision);
+            let is_conflict = matches!(outcome, Outcome::Conflict { .. });
+            self.coverage.increment_if(Counter::Conflicted, is_conflict);
+            let is_earlier_revision = matches!(outcome, Outcome::Committed { revision } if *revision < self.state_checker.model.revision);
             self.coverage
-                .mark_if(Mark::Repeated, events.is_empty() && is_older);
+                .increment_if(Counter::Repeated, events.is_empty() && is_earlier_revision);
         }
         let Some(waiting) = self.clients.waiting.remove(&(peer, index)) else {
             return Ok(());
         };
         for (proposed_term, number) in waiting {
             if proposed_term != term {
-                self.coverage.mark(Mark::ProposalLost);
+                self.coverage.increment(Counter::ProposalLost);
                 continue;
             }
             // If the write is missing here, another peer has already acknowledged it, and this entry is a retry.
             if let Some(write) = self.clients.unacknowledged.remove(&number) {
-                self.coverage.mark(Mark::Acknowledged);
-                let at = (index, term);
+                self.coverage.increment(Counter::Acknowledged);
+                let position = (index, term);
                 self.clients.acknowledged.acknowledge(
                     write.id,
                     &write.command,
-                    at,
+                    position,
                     &self.history,
                 )?;
             }
@@ -264,7 +269,7 @@ impl World {
     /// Handles a snapshot that a peer installed: clients that wait there for the skipped entries get no answer.
     pub(super) fn on_restored(&mut self, peer: PeerId, up_to: Index) {
         let waiting = &mut self.clients.waiting;
-        waiting.retain(|(at, index), _| *at != peer || *index > up_to);
+        waiting.retain(|(asked_peer, index), _| *asked_peer != peer || *index > up_to);
     }
 
     /// Handles a peer's answers to reads.
@@ -276,16 +281,16 @@ impl World {
         for (tag, answer) in answers {
             if let Err(refusal) = &answer {
                 self.count_refusal(refusal);
-                self.coverage.mark(Mark::ReadRefused);
+                self.coverage.increment(Counter::ReadRefused);
             }
             self.coverage
-                .mark_if(Mark::ReadForwarded, answer.is_ok() && !is_leader);
+                .increment_if(Counter::ReadForwarded, answer.is_ok() && !is_leader);
             self.clients.reads.on_answer(tag, peer, answer.ok())?;
         }
-        if let Some(Machine { store, applied, .. }) = self.peers.get(&peer).map(|p| &p.machine) {
-            let now = (*applied, store.revision());
-            let served = self.clients.reads.serve(peer, now)?;
-            self.coverage.add(Mark::ReadServed, served);
+        if let Some(StateMachine { store, applied, .. }) = self.peers.get(&peer).map(|p| &p.machine) {
+            let progress = (*applied, store.revision());
+            let served = self.clients.reads.serve(peer, progress)?;
+            self.coverage.add(Counter::ReadServed, served);
         }
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Injects random faults every few milliseconds: crashes, pauses, cuts, wrong clocks, wrong reports of dead peers, and
-//! foreign messages.
+//! Injects random faults every few milliseconds: crashes, pauses, cut network links, wrong clocks, wrong reports of
+//! dead peers, and foreign messages.
 //!
 //! Any fault may happen at any time, with one exception: a crash must leave a living quorum in every configuration that
 //! any peer knows. Only a new epoch could recover from a lost quorum, and `sim core` does not test new epochs.
@@ -15,9 +15,9 @@ use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
 use super::checkers::{Cause, CauseKind, is_quorum};
-use super::coverage::Mark;
+use super::coverage::Counter;
 use super::network::Event;
-use super::peer::Clock;
+use super::peer::{CORRECT_RATE, Clock};
 use super::weather::ELECTION_TIMEOUT;
 use super::world::{CLUSTER, World};
 
@@ -29,54 +29,54 @@ pub const PEERS_MAX: u64 = 9;
 impl World {
     /// Injects the faults that are due now.
     pub(super) fn inject_faults(&mut self) {
-        if self.chance(self.weather.crashes) {
+        if self.chance_per_mille(self.parameters.crash_chance) {
             self.crash();
         }
-        if self.chance(self.weather.pauses) {
+        if self.chance_per_mille(self.parameters.pause_chance) {
             self.pause();
         }
-        if self.chance(self.weather.changes) {
+        if self.chance_per_mille(self.parameters.membership_change_chance) {
             self.change_membership();
         }
-        if self.weather.planned {
-            self.plan_if_due();
+        if self.parameters.follows_plan {
+            self.maybe_follow_plan();
         }
-        if self.chance(self.weather.transfers) {
+        if self.chance_per_mille(self.parameters.transfer_chance) {
             self.request_transfer();
         }
-        if self.chance(self.weather.transfers) {
+        if self.chance_per_mille(self.parameters.transfer_chance) {
             self.report_unreachable();
         }
-        if self.chance(self.weather.cuts) {
-            self.cut();
+        if self.chance_per_mille(self.parameters.cut_chance) {
+            self.cut_network();
         }
-        if self.chance(self.weather.repairs) && !self.cut.is_empty() {
-            self.coverage.mark(Mark::Mended);
+        if self.chance_per_mille(self.parameters.repair_chance) && !self.cut_links.is_empty() {
+            self.coverage.increment(Counter::CutsRepaired);
             self.note(|_| "mend".into());
-            self.cut.clear();
+            self.cut_links.clear();
         }
-        if self.chance(self.weather.jumps) {
+        if self.chance_per_mille(self.parameters.clock_jump_chance) {
             self.jump_clock();
         }
-        if self.chance(self.weather.foreign_messages) {
+        if self.chance_per_mille(self.parameters.foreign_message_chance) {
             self.misdeliver();
         }
-        if self.chance(self.weather.foreign_messages) {
-            self.forge();
+        if self.chance_per_mille(self.parameters.foreign_message_chance) {
+            self.forge_foreign_message();
         }
     }
 
     fn request_transfer(&mut self) {
-        if let (Some(from), Some(to)) = (self.self_declared_leader(), self.any_running()) {
-            self.coverage.mark(Mark::TransferAsked);
+        if let (Some(from), Some(to)) = (self.self_declared_leader(), self.random_running_peer()) {
+            self.coverage.increment(Counter::TransferAsked);
             self.step(from, Input::Transfer(to), Cause::new(CauseKind::Other));
         }
     }
 
     /// Reports to a peer that another peer is unreachable. The report may be wrong, as with a real transport.
     fn report_unreachable(&mut self) {
-        if let (Some(observer), Some(unreachable_peer)) = (self.any_running(), self.any_running()) {
-            self.coverage.mark(Mark::GoneFalse);
+        if let (Some(observer), Some(unreachable_peer)) = (self.random_running_peer(), self.random_running_peer()) {
+            self.coverage.increment(Counter::FalseUnreachableReport);
             self.step(
                 observer,
                 Input::Unreachable(unreachable_peer),
@@ -87,15 +87,15 @@ impl World {
 
     /// Cuts one direction of the link between two peers, or isolates one or two peers from the rest. Some peers are
     /// then told that a peer on the other side is unreachable.
-    fn cut(&mut self) {
+    fn cut_network(&mut self) {
         let peers: Vec<PeerId> = self.peers.keys().copied().collect();
-        if self.chance(400) {
+        if self.chance_per_mille(400) {
             let pair = peers.choose_multiple(&mut self.rng, 2).copied();
             let pair: Vec<PeerId> = pair.collect();
             if let [from, to] = pair[..] {
-                self.coverage.mark(Mark::CutOneWay);
+                self.coverage.increment(Counter::CutOneWay);
                 self.note(|_| format!("cut n{}→n{}", from.0, to.0));
-                self.cut.insert((from, to));
+                self.cut_links.insert((from, to));
             }
             return;
         }
@@ -105,22 +105,22 @@ impl World {
             .copied();
         let mut isolated: BTreeSet<PeerId> = isolated.collect();
         // An isolated leader writes entries that others must replace later.
-        if self.chance(500)
+        if self.chance_per_mille(500)
             && let Some(leader) = self.self_declared_leader()
         {
             isolated = [leader].into();
         }
-        self.coverage.mark(Mark::CutOff);
+        self.coverage.increment(Counter::CutOff);
         self.note(|_| format!("cut off {isolated:?}"));
-        let is_reported = self.chance(300);
+        let is_reported = self.chance_per_mille(300);
         for from in &peers {
             for to in &peers {
                 if isolated.contains(from) == isolated.contains(to) {
                     continue;
                 }
-                self.cut.insert((*from, *to));
-                if is_reported && self.chance(500) && !self.peers[from].paused {
-                    self.coverage.mark(Mark::GoneFalse);
+                self.cut_links.insert((*from, *to));
+                if is_reported && self.chance_per_mille(500) && !self.peers[from].paused {
+                    self.coverage.increment(Counter::FalseUnreachableReport);
                     self.step(*from, Input::Unreachable(*to), Cause::new(CauseKind::Other));
                 }
             }
@@ -136,15 +136,15 @@ impl World {
             return;
         }
         let is_leader = self.peers[&victim].raft.role() == Role::Leader;
-        self.coverage.mark(Mark::Crashed);
-        self.coverage.mark_if(Mark::CrashedLeader, is_leader);
+        self.coverage.increment(Counter::Crashed);
+        self.coverage.increment_if(Counter::CrashedLeader, is_leader);
         self.note(|_| format!("n{} dies", victim.0));
         self.peers.remove(&victim);
         self.dead.insert(victim);
         self.clients.forget(victim);
         for peer in self.peers.keys().copied().collect::<Vec<_>>() {
-            if self.chance(400) && !self.peers[&peer].paused {
-                self.coverage.mark(Mark::GoneTrue);
+            if self.chance_per_mille(400) && !self.peers[&peer].paused {
+                self.coverage.increment(Counter::TrueUnreachableReport);
                 self.step(
                     peer,
                     Input::Unreachable(victim),
@@ -152,15 +152,15 @@ impl World {
                 );
             }
         }
-        if self.weather.planned && self.next_peer <= PEERS_MAX {
-            self.join();
+        if self.parameters.follows_plan && self.next_peer_id <= PEERS_MAX {
+            self.add_peer();
         }
     }
 
     /// Adds a new peer without any state.
-    pub(super) fn join(&mut self) -> PeerId {
-        let peer = PeerId(self.next_peer);
-        self.next_peer += 1;
+    pub(super) fn add_peer(&mut self) -> PeerId {
+        let peer = PeerId(self.next_peer_id);
+        self.next_peer_id += 1;
         self.start(peer, Start::Join);
         peer
     }
@@ -182,7 +182,7 @@ impl World {
     }
 
     fn pause(&mut self) {
-        let Some(id) = self.any_running() else {
+        let Some(id) = self.random_running_peer() else {
             return;
         };
         let pause = self.random_up_to(ELECTION_TIMEOUT * 4);
@@ -192,8 +192,8 @@ impl World {
         };
         peer.paused = true;
         let is_leader = peer.raft.role() == Role::Leader;
-        self.coverage.mark(Mark::Paused);
-        self.coverage.mark_if(Mark::PausedLeader, is_leader);
+        self.coverage.increment(Counter::Paused);
+        self.coverage.increment_if(Counter::PausedLeader, is_leader);
         self.queue.push(self.now + pause, Event::Resume(id));
     }
 
@@ -205,10 +205,10 @@ impl World {
         };
         peer.paused = false;
         let inbox = std::mem::take(&mut peer.inbox);
-        self.coverage.mark(Mark::Resumed);
+        self.coverage.increment(Counter::Resumed);
         self.note(|_| format!("n{} goes on", id.0));
-        let ticks_first = self.chance(500);
-        if ticks_first {
+        let should_tick_first = self.chance_per_mille(500);
+        if should_tick_first {
             self.step(id, Input::Tick, Cause::new(CauseKind::Tick));
         }
         for envelope in inbox {
@@ -219,29 +219,29 @@ impl World {
 
     fn jump_clock(&mut self) {
         let distance = self.random_up_to(JUMP_MAX);
-        let is_ahead = self.chance(600);
-        let Some(id) = self.any_running() else {
+        let is_ahead = self.chance_per_mille(600);
+        let Some(id) = self.random_running_peer() else {
             return;
         };
         let (now, jump_back_max) = (self.now, ELECTION_TIMEOUT);
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
-        let (reading, per_mille) = (peer.clock.local(now), peer.clock.per_mille());
-        let to = if is_ahead {
+        let (reading, rate_per_mille) = (peer.clock.local_time_at(now), peer.clock.rate_per_mille());
+        let new_reading = if is_ahead {
             reading + distance
         } else {
             reading.saturating_sub(distance.min(jump_back_max))
         };
-        peer.clock.set(now, to, per_mille);
-        peer.wake_at = peer.clock.true_time_of(peer.raft.deadline()).max(now);
-        let mark = if is_ahead {
-            Mark::ClockAhead
+        peer.clock.set(now, new_reading, rate_per_mille);
+        peer.next_tick_at = peer.clock.true_time_of(peer.raft.deadline()).max(now);
+        let counter = if is_ahead {
+            Counter::ClockAhead
         } else {
-            Mark::ClockBack
+            Counter::ClockBack
         };
-        self.coverage.mark(mark);
-        self.note(|_| format!("n{}'s clock jumps from {reading:?} to {to:?}", id.0));
+        self.coverage.increment(counter);
+        self.note(|_| format!("n{}'s clock jumps from {reading:?} to {new_reading:?}", id.0));
     }
 
     /// Delivers a message to the wrong peer, as happens when an address is reused.
@@ -249,17 +249,18 @@ impl World {
         let Some(envelope) = self.random_message() else {
             return;
         };
-        let Some(to) = self.any_running() else {
+        let Some(to) = self.random_running_peer() else {
             return;
         };
         if to != envelope.to && to != envelope.from {
-            self.coverage.mark(Mark::Misdelivered);
+            self.coverage.increment(Counter::Misdelivered);
             self.deliver_foreign(to, envelope);
         }
     }
 
-    /// Delivers a message of another cluster or epoch: either a modified copy of a real message, or a malicious one.
-    fn forge(&mut self) {
+    /// Delivers a message of another cluster or epoch: either a modified copy of a real message, or an append with a
+    /// forged entry.
+    fn forge_foreign_message(&mut self) {
         let Some(mut envelope) = self.random_message() else {
             return;
         };
@@ -294,7 +295,7 @@ impl World {
             let epoch = CLUSTER.epoch + 1 - 2 * u64::from(self.rng.random::<bool>());
             ClusterId { epoch, ..CLUSTER }
         };
-        self.coverage.mark(Mark::Foreign);
+        self.coverage.increment(Counter::Foreign);
         self.deliver_foreign(envelope.to, envelope);
     }
 
@@ -304,7 +305,7 @@ impl World {
             _ => None,
         };
         let cause = Cause {
-            why: CauseKind::Foreign,
+            kind: CauseKind::Foreign,
             from: Some(envelope.from),
             writes_after,
         };
@@ -313,20 +314,20 @@ impl World {
 
     fn random_message(&mut self) -> Option<Envelope> {
         let in_flight_count = self.queue.messages().count();
-        let at = self.rng.random_range(0..in_flight_count.max(1));
-        self.queue.messages().nth(at).cloned()
+        let position = self.rng.random_range(0..in_flight_count.max(1));
+        self.queue.messages().nth(position).cloned()
     }
 
-    /// Ends every fault: repairs the network, continues all paused peers, and corrects all clocks.
+    /// Ends every fault: repairs the network, resumes all paused peers, and corrects all clocks.
     pub(super) fn end_faults(&mut self) {
         self.note(|_| "calm".into());
-        self.weather = self.weather.without_faults();
-        self.cut.clear();
+        self.parameters = self.parameters.without_faults();
+        self.cut_links.clear();
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
             if let Some(peer) = self.peers.get_mut(&id) {
                 let reading = peer.local_time;
-                peer.clock = Clock::new(self.now, reading, 1_000);
-                peer.wake_at = peer.clock.true_time_of(peer.raft.deadline()).max(self.now);
+                peer.clock = Clock::new(self.now, reading, CORRECT_RATE);
+                peer.next_tick_at = peer.clock.true_time_of(peer.raft.deadline()).max(self.now);
             }
             self.resume(id);
         }

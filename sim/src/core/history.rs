@@ -1,5 +1,5 @@
-//! [`History`]: remembers all peers, dead ones included: the entries that each had, votes, configurations, and
-//! committed entries.
+//! [`History`]: remembers all peers, dead ones included: their log entries, votes and configurations. It also remembers
+//! the committed entries.
 //!
 //! `History` only records; the checkers judge. After a step it reads only the part of the log that may have changed.
 
@@ -10,7 +10,7 @@ use kagero::raft::{
     Ready, Role, Snapshot, Term,
 };
 
-use super::checkers::{Before, Cause};
+use super::checkers::{StateBefore, Cause};
 
 /// The log of one peer, as the terms of its entries. It keeps entries that the peer has compacted.
 #[derive(Clone, Debug)]
@@ -35,8 +35,8 @@ impl PeerLog {
 
     /// The term of an entry after `start`.
     pub fn term(&self, index: Index) -> Option<Term> {
-        let at = index.checked_sub(self.start + 1)?;
-        self.terms.get(usize::try_from(at).ok()?).copied()
+        let offset = index.checked_sub(self.start + 1)?;
+        self.terms.get(usize::try_from(offset).ok()?).copied()
     }
 
     /// Whether the peer has this entry, or a snapshot that covers its index.
@@ -47,7 +47,7 @@ impl PeerLog {
 
 /// The changes that a step made to its peer's log.
 #[derive(Clone, Copy, Debug)]
-pub struct Written {
+pub struct LogChanges {
     /// The first index that may be new.
     pub from: Index,
     /// The lowest index whose entry was removed or replaced.
@@ -56,11 +56,11 @@ pub struct Written {
 
 /// A committed entry.
 #[derive(Clone, Debug)]
-pub struct Committed {
+pub struct CommittedEntry {
     /// The entry.
     pub entry: Entry,
     /// The lowest term in which some peer knew that the entry is committed.
-    pub seen: Term,
+    pub commit_term: Term,
 }
 
 /// Everything that is remembered about a run.
@@ -72,18 +72,18 @@ pub struct History {
     configurations: BTreeMap<(Index, Term), Configuration>,
     committed_configurations: Vec<(Index, Configuration)>,
     /// The committed entries, from [`BOOTSTRAP_INDEX`] + 1 on.
-    pub committed: Vec<Committed>,
+    pub committed: Vec<CommittedEntry>,
 }
 
 impl History {
     /// The history of a cluster that begins with this configuration.
     pub fn new(bootstrap_configuration: Configuration) -> Self {
-        let first = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
+        let bootstrap_position = (BOOTSTRAP_INDEX, BOOTSTRAP_TERM);
         Self {
             logs: BTreeMap::new(),
             votes: BTreeMap::new(),
-            configurations: [(first, bootstrap_configuration.clone())].into(),
-            // The first one is the empty configuration of a peer that has just joined.
+            configurations: [(bootstrap_position, bootstrap_configuration.clone())].into(),
+            // The first element is the empty configuration of a peer that has just joined.
             committed_configurations: vec![
                 (0, Configuration::default()),
                 (BOOTSTRAP_INDEX, bootstrap_configuration),
@@ -93,7 +93,7 @@ impl History {
     }
 
     /// Records a new peer.
-    pub fn begin(&mut self, peer: PeerId, raft: &Raft) {
+    pub fn add_peer(&mut self, peer: PeerId, raft: &Raft) {
         self.logs.insert(peer, PeerLog::new(raft.log().base()));
     }
 
@@ -108,20 +108,20 @@ impl History {
     }
 
     /// The committed entry at an index.
-    pub fn committed_at(&self, index: Index) -> Option<&Committed> {
-        let at = index.checked_sub(BOOTSTRAP_INDEX + 1)?;
-        self.committed.get(usize::try_from(at).ok()?)
+    pub fn committed_at(&self, index: Index) -> Option<&CommittedEntry> {
+        let offset = index.checked_sub(BOOTSTRAP_INDEX + 1)?;
+        self.committed.get(usize::try_from(offset).ok()?)
     }
 
     /// The configuration that was valid at a committed index.
     pub fn configuration_at(&self, index: Index) -> &Configuration {
-        let known = self.committed_configurations.iter().rev();
-        let mut known = known.filter(|(at, _)| *at <= index);
-        &known.next().expect("index 0 has a configuration").1
+        let newest_first = self.committed_configurations.iter().rev();
+        let mut up_to_index = newest_first.filter(|(since, _)| *since <= index);
+        &up_to_index.next().expect("index 0 has a configuration").1
     }
 
     /// The newest configuration that a peer knew before its step.
-    pub fn configuration_before(&self, before: &Before) -> &Configuration {
+    pub fn configuration_before(&self, before: &StateBefore) -> &Configuration {
         let (index, term) = before.configuration;
         match self.configurations.get(&(index, term)) {
             Some(configuration) => configuration,
@@ -134,10 +134,10 @@ impl History {
         &mut self,
         peer: PeerId,
         raft: &Raft,
-        before: &Before,
+        before: &StateBefore,
         cause: &Cause,
         ready: &Ready,
-    ) -> Written {
+    ) -> LogChanges {
         self.record_votes(peer, raft, before, ready);
         let peer_log = self
             .logs
@@ -161,7 +161,7 @@ impl History {
         }
         for index in from..=log.last() {
             let Some(entry) = log.get(index) else {
-                // The entry is already compacted. If it came in this very step, it is in `ready`.
+                // The entry is already compacted. If it arrived in this step, it is in `ready`.
                 let entry = ready.committed.iter().find(|entry| entry.index == index);
                 if let Some(entry) = entry {
                     peer_log.write(index, entry.term);
@@ -169,7 +169,7 @@ impl History {
                 continue;
             };
             if peer_log.term(index).is_some_and(|term| term != entry.term) {
-                replaced = Some(replaced.map_or(index, |known: Index| known.min(index)));
+                replaced = Some(replaced.map_or(index, |lowest: Index| lowest.min(index)));
             }
             peer_log.write(index, entry.term);
             if let Payload::Configuration(configuration) = &entry.payload {
@@ -179,10 +179,10 @@ impl History {
                     .or_insert_with(|| configuration.clone());
             }
         }
-        Written { from, replaced }
+        LogChanges { from, replaced }
     }
 
-    fn record_votes(&mut self, peer: PeerId, raft: &Raft, before: &Before, ready: &Ready) {
+    fn record_votes(&mut self, peer: PeerId, raft: &Raft, before: &StateBefore, ready: &Ready) {
         let is_candidate_or_leader = matches!(raft.role(), Role::Candidate | Role::Leader);
         if is_candidate_or_leader && raft.term() > before.term {
             self.votes.entry((peer, raft.term())).or_insert(peer);
@@ -195,34 +195,35 @@ impl History {
         }
     }
 
-    /// Records an entry that a peer in `term` returned as committed. If the entry is already recorded, only its `seen`
-    /// term may be lowered.
+    /// Records an entry that a peer in `term` returned as committed. If the entry is already recorded, only its
+    /// `commit_term` may be lowered.
     pub fn commit(&mut self, entry: &Entry, term: Term) {
         let next = self.committed_up_to() + 1;
         if entry.index == next {
             if let Payload::Configuration(configuration) = &entry.payload {
-                let known = (entry.index, configuration.clone());
-                self.committed_configurations.push(known);
+                self.committed_configurations
+                    .push((entry.index, configuration.clone()));
             }
-            self.committed.push(Committed {
+            self.committed.push(CommittedEntry {
                 entry: entry.clone(),
-                seen: term,
+                commit_term: term,
             });
-        } else if let Some(at) = entry.index.checked_sub(BOOTSTRAP_INDEX + 1)
-            && let Some(known) = self.committed.get_mut(at as usize)
+        } else if let Some(offset) = entry.index.checked_sub(BOOTSTRAP_INDEX + 1)
+            && let Some(recorded) = self.committed.get_mut(offset as usize)
         {
-            known.seen = known.seen.min(term);
+            recorded.commit_term = recorded.commit_term.min(term);
         }
     }
 }
 
 impl PeerLog {
+    /// Records an entry. If it replaces an entry of another term, all later entries are removed.
     fn write(&mut self, index: Index, term: Term) {
-        let at = (index - self.start - 1) as usize;
-        if self.terms.get(at).is_some_and(|known| *known != term) {
-            self.terms.truncate(at);
+        let offset = (index - self.start - 1) as usize;
+        if self.terms.get(offset).is_some_and(|recorded| *recorded != term) {
+            self.terms.truncate(offset);
         }
-        if at == self.terms.len() {
+        if offset == self.terms.len() {
             self.terms.push(term);
         }
     }

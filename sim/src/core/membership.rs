@@ -9,19 +9,22 @@ use rand::Rng;
 use rand::seq::IteratorRandom;
 
 use super::checkers::{Cause, CauseKind};
-use super::coverage::Mark;
+use super::coverage::Counter;
 use super::faults::PEERS_MAX;
 use super::world::{World, contact};
 
-/// Limits for the membership plan. They are lower than the product's defaults.
+// Limits for the membership plan. They are lower than the product's defaults.
 const MEMBER_SILENT_MAX: Duration = Duration::from_millis(400);
 const STANDBYS_MAX: usize = 1;
 const VOTERS_WANTED: usize = 3;
-/// The chance, per mille, that the membership plan is consulted at each opportunity.
+/// The tag of all requests for a change. No client waits for the answer.
+const UNUSED_TAG: u64 = 0;
+/// The chance, per mille, that the membership plan is consulted each time that faults are injected.
 const PLAN_PER_MILLE: u32 = 200;
 
 impl World {
-    /// Requests a random change from a peer that believes it is the leader. No such change may violate a property.
+    /// Requests a random change from a peer that believes it is the leader. All properties must hold, whichever change
+    /// is requested.
     pub(super) fn change_membership(&mut self) {
         let Some(leader) = self.self_declared_leader() else {
             return;
@@ -31,39 +34,39 @@ impl World {
         };
         let configuration = node.raft.log().configuration().clone();
         let change = match self.rng.random_range(0..8) {
-            0..4 if self.next_peer <= PEERS_MAX => {
-                let peer = self.join();
-                self.coverage.mark(Mark::LearnerAdded);
+            0..4 if self.next_peer_id <= PEERS_MAX => {
+                let peer = self.add_peer();
+                self.coverage.increment(Counter::LearnerAdded);
                 Change::AddLearner(peer, contact(peer))
             }
             4 => {
-                self.coverage.mark(Mark::LearnersRemoved);
+                self.coverage.increment(Counter::LearnersRemoved);
                 Change::RemoveLearners(configuration.learners)
             }
             _ => {
-                self.coverage.mark(Mark::VotersSet);
+                self.coverage.increment(Counter::VotersSet);
                 let only_reachable = self.rng.random::<bool>();
                 let is_eligible = |peer: &PeerId| {
-                    let is_cut_off = self.cut.contains(&(leader, *peer));
+                    let is_cut_off = self.cut_links.contains(&(leader, *peer));
                     self.peers.contains_key(peer) && !(only_reachable && is_cut_off)
                 };
                 let members: Vec<PeerId> = configuration.members().filter(is_eligible).collect();
-                let size = self.rng.random_range(1..=5);
-                let voters = members.into_iter().choose_multiple(&mut self.rng, size);
+                let voter_count = self.rng.random_range(1..=5);
+                let voters = members.into_iter().choose_multiple(&mut self.rng, voter_count);
                 Change::SetVoters(voters.into_iter().collect())
             }
         };
-        let input = Input::Reconfigure(0, change);
+        let input = Input::Reconfigure(UNUSED_TAG, change);
         self.step(leader, input, Cause::new(CauseKind::Other));
     }
 
-    /// Sometimes asks the shipped membership plan for a change, as a real leader does.
-    pub(super) fn plan_if_due(&mut self) {
-        if !self.chance(PLAN_PER_MILLE) {
+    /// Sometimes asks the product's membership plan for a change, as a real leader does.
+    pub(super) fn maybe_follow_plan(&mut self) {
+        if !self.chance_per_mille(PLAN_PER_MILLE) {
             return;
         }
-        if self.peers.len() < VOTERS_WANTED + STANDBYS_MAX && self.next_peer <= PEERS_MAX {
-            self.join();
+        if self.peers.len() < VOTERS_WANTED + STANDBYS_MAX && self.next_peer_id <= PEERS_MAX {
+            self.add_peer();
         }
         let Some(leader) = self.self_declared_leader() else {
             return;
@@ -93,11 +96,11 @@ impl World {
             ..Limits::default()
         };
         if let Some(change) = plan_membership(&status, &candidates, VOTERS_WANTED, &limits) {
-            self.coverage.mark(Mark::Planned);
-            let old = &status.configuration.voters;
-            let promotes = matches!(&change, Change::SetVoters(new) if !new.is_subset(old));
-            self.coverage.mark_if(Mark::Promoted, promotes);
-            let input = Input::Reconfigure(0, change);
+            self.coverage.increment(Counter::PlannedChange);
+            let old_voters = &status.configuration.voters;
+            let is_promotion = matches!(&change, Change::SetVoters(new) if !new.is_subset(old_voters));
+            self.coverage.increment_if(Counter::Promoted, is_promotion);
+            let input = Input::Reconfigure(UNUSED_TAG, change);
             self.step(leader, input, Cause::new(CauseKind::Plan));
         }
     }

@@ -1,8 +1,8 @@
-//! The core tier: tests clusters that consist only of the consensus core and the real store, without async code,
-//! thousands per minute.
+//! The core tier of the simulation tests clusters that consist only of the consensus core and the real store. It uses
+//! no async code, and runs thousands of clusters per minute.
 //!
 //! A run is a function of its seed, which determines the voters, clocks, network, faults and clients (`weather.rs`).
-//! The first phase is the storm, the time with faults. Messages are lost, doubled or late, and links are cut. Peers
+//! In the first phase, faults are injected. Messages are lost, duplicated or late, and links are cut. Peers
 //! die, pause and join. Clocks are wrong, and voters change. Then the faults end, and the cluster must work again
 //! within a time limit. The checkers, one per file, run after every step of every peer.
 //!

@@ -22,13 +22,13 @@ pub enum Event {
 #[derive(Debug)]
 struct ScheduledEvent {
     at: Duration,
-    number: u64,
+    sequence: u64,
     event: Event,
 }
 
 impl PartialEq for ScheduledEvent {
     fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
+        self.sequence == other.sequence
     }
 }
 
@@ -42,14 +42,14 @@ impl PartialOrd for ScheduledEvent {
 
 impl Ord for ScheduledEvent {
     fn cmp(&self, other: &Self) -> Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
+        (self.at, self.sequence).cmp(&(other.at, other.sequence))
     }
 }
 
 /// All future events.
 #[derive(Debug, Default)]
 pub struct Queue {
-    due: BinaryHeap<Reverse<ScheduledEvent>>,
+    events: BinaryHeap<Reverse<ScheduledEvent>>,
     pushed_count: u64,
 }
 
@@ -57,24 +57,26 @@ impl Queue {
     /// Adds an event.
     pub fn push(&mut self, at: Duration, event: Event) {
         self.pushed_count += 1;
-        let number = self.pushed_count;
-        self.due.push(Reverse(ScheduledEvent { at, number, event }));
+        let sequence = self.pushed_count;
+        self.events.push(Reverse(ScheduledEvent { at, sequence, event }));
     }
 
     /// The time of the next event.
     pub fn next_at(&self) -> Option<Duration> {
-        self.due.peek().map(|due| due.0.at)
+        self.events.peek().map(|Reverse(next)| next.at)
     }
 
-    /// The next event, if it is due.
+    /// Removes and returns the next event, if it is due.
     pub fn pop(&mut self, now: Duration) -> Option<Event> {
-        let due = self.due.peek().is_some_and(|due| due.0.at <= now);
-        due.then(|| self.due.pop()).flatten().map(|due| due.0.event)
+        if self.next_at()? > now {
+            return None;
+        }
+        self.events.pop().map(|Reverse(next)| next.event)
     }
 
     /// All messages in flight, in no particular order.
     pub fn messages(&self) -> impl Iterator<Item = &Envelope> {
-        self.due.iter().filter_map(|due| match &due.0.event {
+        self.events.iter().filter_map(|Reverse(scheduled)| match &scheduled.event {
             Event::Arrive(envelope, _) => Some(&**envelope),
             _ => None,
         })

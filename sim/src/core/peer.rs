@@ -7,44 +7,49 @@ use std::time::Duration;
 use kagero::raft::{Envelope, Index, Raft};
 use kagero::store::{Revision, Store};
 
+/// The rate of a correct clock, in thousandths of true time.
+pub const CORRECT_RATE: u32 = 1_000;
+
 /// A clock that may run at a wrong rate and jump.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
+    /// The true time at which the clock was last set.
     set_at: Duration,
+    /// What the clock showed at `set_at`.
     reading: Duration,
-    per_mille: u32,
+    rate_per_mille: u32,
 }
 
 impl Clock {
-    /// A clock that shows `reading` now and runs at `per_mille` thousandths of true time.
-    pub fn new(now: Duration, reading: Duration, per_mille: u32) -> Self {
+    /// A clock that shows `reading` now and runs at `rate_per_mille` thousandths of true time.
+    pub fn new(now: Duration, reading: Duration, rate_per_mille: u32) -> Self {
         Self {
             set_at: now,
             reading,
-            per_mille,
+            rate_per_mille,
         }
     }
 
     /// What the clock shows at a true time.
-    pub fn local(&self, now: Duration) -> Duration {
-        let passed = nanos(now.saturating_sub(self.set_at));
-        self.reading + Duration::from_nanos(passed * u64::from(self.per_mille) / 1_000)
+    pub fn local_time_at(&self, now: Duration) -> Duration {
+        let elapsed = nanos(now.saturating_sub(self.set_at));
+        self.reading + Duration::from_nanos(elapsed * u64::from(self.rate_per_mille) / 1_000)
     }
 
-    /// The true time at which the clock shows `local`.
-    pub fn true_time_of(&self, local: Duration) -> Duration {
-        let remaining = nanos(local.saturating_sub(self.reading));
-        self.set_at + Duration::from_nanos((remaining * 1_000).div_ceil(u64::from(self.per_mille)))
+    /// The true time at which the clock shows `local_time`.
+    pub fn true_time_of(&self, local_time: Duration) -> Duration {
+        let remaining = nanos(local_time.saturating_sub(self.reading));
+        self.set_at + Duration::from_nanos((remaining * 1_000).div_ceil(u64::from(self.rate_per_mille)))
     }
 
     /// Sets the clock and its rate.
-    pub fn set(&mut self, now: Duration, reading: Duration, per_mille: u32) {
-        *self = Self::new(now, reading, per_mille);
+    pub fn set(&mut self, now: Duration, reading: Duration, rate_per_mille: u32) {
+        *self = Self::new(now, reading, rate_per_mille);
     }
 
-    /// The clock's rate; 1,000 is correct.
-    pub fn per_mille(&self) -> u32 {
-        self.per_mille
+    /// The clock's rate, in thousandths of true time.
+    pub fn rate_per_mille(&self) -> u32 {
+        self.rate_per_mille
     }
 }
 
@@ -54,7 +59,7 @@ fn nanos(duration: Duration) -> u64 {
 
 /// The state machine of one peer.
 #[derive(Debug)]
-pub struct Machine {
+pub struct StateMachine {
     /// The real store.
     pub store: Store,
     /// The last index applied.
@@ -73,9 +78,9 @@ pub struct Peer {
     /// The latest time that the core was given; it never goes back.
     pub local_time: Duration,
     /// Its state machine.
-    pub machine: Machine,
+    pub machine: StateMachine,
     /// The true time of its next tick.
-    pub wake_at: Duration,
+    pub next_tick_at: Duration,
     /// Whether it is paused, so that it makes no steps.
     pub paused: bool,
     /// Messages that arrived while it was paused.

@@ -32,39 +32,39 @@ pub struct Outcome {
     pub simulated: Duration,
     /// Time from the last fault until everything worked.
     pub recovered_in: Duration,
-    /// Number of steps of the core.
+    /// Number of steps that the consensus cores made.
     pub steps: u64,
 }
 
-/// The name under which failed assertions of the core are reported, as if it were a checker.
-pub const ASSERTION: &str = "assertion";
+/// A failed assertion of the core is reported as a violation of a property with this name.
+pub const ASSERTION_PROPERTY: &str = "assertion";
 
 thread_local! {
     static RUNNING_SEED: Cell<Option<u64>> = const { Cell::new(None) };
     static PANIC_MESSAGE: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Plays a seed. If there is a `sink`, it gets the timeline line by line.
+/// Runs the simulation for one seed. If there is a `sink`, it gets the timeline line by line.
 pub fn play(seed: u64, sink: Option<Sink>) -> Outcome {
     run(&mut World::new(seed, sink), seed)
 }
 
-/// Plays a seed to its end in spite of violations. Returns the first violation of each property, independently of the
-/// other properties.
+/// Like [`play`], but the run continues after violations. Returns the first violation of each property, independently
+/// of the other properties.
 ///
-/// Checkers change nothing, so the run itself is the same. Only a failed assertion ends it.
+/// Checkers change nothing, so the run itself is the same. Only a failed assertion ends the run early.
 pub fn play_to_end(seed: u64) -> Vec<Violation> {
     let mut world = World::new(seed, None);
     world.verdicts.should_continue = true;
     run(&mut world, seed);
-    world.verdicts.broken
+    world.verdicts.violations
 }
 
 fn run(world: &mut World, seed: u64) -> Outcome {
     install_panic_hook();
     RUNNING_SEED.set(Some(seed));
     let recovered_in = catch_unwind(AssertUnwindSafe(|| {
-        world.run_until(world.weather.storm);
+        world.run_until(world.parameters.fault_duration);
         world.wait_until_healthy()
     }));
     RUNNING_SEED.set(None);
@@ -72,7 +72,7 @@ fn run(world: &mut World, seed: u64) -> Outcome {
         let text = PANIC_MESSAGE
             .take()
             .unwrap_or_else(|| "without a text".into());
-        world.fail(ASSERTION, text);
+        world.fail(ASSERTION_PROPERTY, text);
     }
     let at = world.now;
     Outcome {
@@ -93,8 +93,8 @@ pub fn command(seed: u64) -> String {
     format!("cargo run --release -p sim -- core --seed {seed} --runs 1 --trace")
 }
 
-/// Turns a panic, such as a failed assertion of the core, into a failed run. If a panic ends the process, as in a
-/// release build, the seed is printed first.
+/// Saves the message of a panic, such as a failed assertion of the core, so that the run can report it. If a panic ends
+/// the process, as in a release build, the seed is printed first.
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

@@ -1,4 +1,4 @@
-//! Writes the timeline of a run: one line per event, with time and peer, then role, term and log as columns.
+//! Writes the timeline of a run: one line per event. The columns are time, peer, role, term, log and the event.
 //!
 //! `n2 L   t5   12‥30‥33  ← n1→n2 t5 Appended 33` means: peer 2 received that message. It leads term 5; its log begins
 //! after index 12, is committed up to 30 and ends at 33. Lines are written only on request.
@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use kagero::raft::{Input, Raft, Ready, Role, show};
 
-use super::checkers::Before;
+use super::checkers::StateBefore;
 
-/// Receives the lines.
+/// Receives the lines of the timeline.
 pub type Sink = Box<dyn FnMut(&str)>;
 
 /// Describes the input of a step; `None` for a tick.
-pub fn input(input: &Input) -> Option<String> {
+pub fn describe_input(input: &Input) -> Option<String> {
     Some(match input {
         Input::Tick => return None,
         Input::Message(envelope) => format!("← {}", show::envelope(envelope)),
@@ -27,19 +27,19 @@ pub fn input(input: &Input) -> Option<String> {
 }
 
 /// A line that does not belong to a step.
-pub fn note(now: Duration, text: &str) -> String {
+pub fn note_line(now: Duration, text: &str) -> String {
     format!("{:>10.3}  ── {text}", now.as_secs_f64() * 1_000.0)
 }
 
-/// The lines of a step: its input and its results. A tick without results has none.
-pub fn step(
+/// The lines of a step: its input and its results. A tick without results has no lines.
+pub fn step_lines(
     now: Duration,
     raft: &Raft,
-    before: &Before,
-    cause: Option<String>,
+    before: &StateBefore,
+    input_text: Option<String>,
     ready: &Ready,
 ) -> Vec<String> {
-    let mut lines = Vec::from_iter(cause);
+    let mut lines = Vec::from_iter(input_text);
     if ready.role_changed {
         let leader = raft
             .leader()
@@ -83,9 +83,9 @@ fn line_prefix(now: Duration, raft: &Raft) -> String {
         Role::Leader => "L",
     };
     let log = raft.log();
-    let span = format!("{}‥{}‥{}", log.base(), log.commit(), log.last());
+    let log_range = format!("{}‥{}‥{}", log.base(), log.commit(), log.last());
     format!(
-        "{:>10.3}  n{} {role} t{:<3} {span:<13}",
+        "{:>10.3}  n{} {role} t{:<3} {log_range:<13}",
         now.as_secs_f64() * 1_000.0,
         raft.id().0,
         raft.term()

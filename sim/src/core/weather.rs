@@ -1,8 +1,8 @@
-//! [`Weather`]: the parameters of a run, drawn from its seed. They describe the network, the clocks, the faults and how
-//! long the faults last. This file also draws the core's configuration.
+//! [`Parameters`]: the parameters of a run, drawn from its seed. They describe the network, the clocks, the faults and
+//! how long the faults last. This file also draws the core's settings ([`Config`]).
 //!
-//! Most runs are short, because most bugs need few simultaneous faults. Some are long, for events that need a second
-//! without faults (promotion) or several elections.
+//! Most runs are short, because most bugs need few simultaneous faults. Some are long, because some events need several
+//! elections, and a promotion needs one second without faults.
 
 use std::time::Duration;
 
@@ -21,41 +21,41 @@ const UNCOMMITTED_BYTES_MAX: usize = 4_000;
 /// The parameters of a run. Chances are per mille. They apply to each message, or to each opportunity for a fault,
 /// which comes every few milliseconds.
 #[derive(Clone, Debug)]
-pub struct Weather {
+pub struct Parameters {
     /// Number of initial voters.
     pub initial_voters: u64,
     /// How long faults are injected.
-    pub storm: Duration,
+    pub fault_duration: Duration,
     /// Chance that a message is lost.
-    pub lost: u32,
+    pub loss_chance: u32,
     /// Chance that a message is sent twice.
-    pub doubled: u32,
-    /// Chance that a message is delayed by a time in the order of election timeouts.
-    pub very_late: u32,
+    pub duplicate_chance: u32,
+    /// Chance that a message is delayed by up to four election timeouts.
+    pub long_delay_chance: u32,
     /// Maximum latency of a message; the minimum is a tenth of it.
     pub latency_max: Duration,
-    /// All messages have the same latency, so that none overtakes another.
-    pub steady: bool,
+    /// Whether all messages have the same latency, so that none overtakes another.
+    pub has_constant_latency: bool,
     /// Chance that a peer dies.
-    pub crashes: u32,
+    pub crash_chance: u32,
     /// Chance that a peer pauses.
-    pub pauses: u32,
+    pub pause_chance: u32,
     /// Chance of a membership change.
-    pub changes: u32,
+    pub membership_change_chance: u32,
     /// Chance of a network cut.
-    pub cuts: u32,
+    pub cut_chance: u32,
     /// Chance that cuts are repaired.
-    pub repairs: u32,
+    pub repair_chance: u32,
     /// Chance that a clock jumps.
-    pub jumps: u32,
-    /// Chance of a leadership transfer, and of a report that a peer is unreachable.
-    pub transfers: u32,
+    pub clock_jump_chance: u32,
+    /// Chance of a leadership transfer. The same chance applies to a report that a peer is unreachable.
+    pub transfer_chance: u32,
     /// Chance of a foreign or misdelivered message.
-    pub foreign_messages: u32,
+    pub foreign_message_chance: u32,
     /// Whether clocks run at 700 to 1,400 thousandths of true time.
-    pub skewed: bool,
+    pub has_clock_skew: bool,
     /// Whether only the membership plan changes the membership.
-    pub planned: bool,
+    pub follows_plan: bool,
     /// Maximum time between two client requests.
     pub request_gap_max: Duration,
     /// Maximum time between two opportunities for faults.
@@ -66,12 +66,12 @@ fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-impl Weather {
+impl Parameters {
     /// Draws the parameters of a run.
     pub fn draw(rng: &mut StdRng) -> Self {
-        let planned = rng.random_ratio(3, 100);
-        let storm = match rng.random_range(0..100) {
-            _ if planned => rng.random_range(1_500..3_000),
+        let follows_plan = rng.random_ratio(3, 100);
+        let fault_duration_ms = match rng.random_range(0..100) {
+            _ if follows_plan => rng.random_range(1_500..3_000),
             0..80 => rng.random_range(60..200),
             80..98 => rng.random_range(200..600),
             _ => rng.random_range(1_000..2_500),
@@ -82,58 +82,58 @@ impl Weather {
             initial_voters: *[1, 2, 3, 3, 3, 4, 5]
                 .choose(rng)
                 .expect("the list is not empty"),
-            storm: millis(storm),
-            lost: pick(rng, &[0, 0, 20, 100, 300]),
-            doubled: pick(rng, &[0, 50, 200]),
-            very_late: pick(rng, &[0, 0, 10, 50]),
+            fault_duration: millis(fault_duration_ms),
+            loss_chance: pick(rng, &[0, 0, 20, 100, 300]),
+            duplicate_chance: pick(rng, &[0, 50, 200]),
+            long_delay_chance: pick(rng, &[0, 0, 10, 50]),
             latency_max: millis(*[1, 4, 12, 40].choose(rng).expect("the list is not empty")),
-            steady: rng.random_ratio(1, 4),
-            crashes: pick(rng, &[0, 5, 30]),
-            pauses: pick(rng, &[0, 0, 10, 40]),
-            changes: if planned { 0 } else { pick(rng, &[0, 30, 150]) },
-            cuts: pick(rng, &[0, 20, 100]),
-            repairs: pick(rng, &[20, 60]),
+            has_constant_latency: rng.random_ratio(1, 4),
+            crash_chance: pick(rng, &[0, 5, 30]),
+            pause_chance: pick(rng, &[0, 0, 10, 40]),
+            membership_change_chance: if follows_plan { 0 } else { pick(rng, &[0, 30, 150]) },
+            cut_chance: pick(rng, &[0, 20, 100]),
+            repair_chance: pick(rng, &[20, 60]),
             // Runs that follow the membership plan have no clock jumps. Before a promotion the plan waits one second on
             // the leader's clock, and a checker relies on that second being exact.
-            jumps: if planned { 0 } else { pick(rng, &[0, 0, 10]) },
-            transfers: pick(rng, &[0, 10, 40, 250]),
-            foreign_messages: pick(rng, &[0, 5, 20]),
-            skewed: !planned && rng.random_ratio(1, 4),
-            planned,
+            clock_jump_chance: if follows_plan { 0 } else { pick(rng, &[0, 0, 10]) },
+            transfer_chance: pick(rng, &[0, 10, 40, 250]),
+            foreign_message_chance: pick(rng, &[0, 5, 20]),
+            has_clock_skew: !follows_plan && rng.random_ratio(1, 4),
+            follows_plan,
             request_gap_max: millis(*[4, 12, 30].choose(rng).expect("the list is not empty")),
             fault_gap_max: millis(10),
         }
     }
 
-    /// The same run without faults, and with a fast network.
+    /// The same parameters without faults, and with a fast network.
     #[must_use]
     pub fn without_faults(&self) -> Self {
         Self {
-            lost: 0,
-            doubled: 0,
-            very_late: 0,
+            loss_chance: 0,
+            duplicate_chance: 0,
+            long_delay_chance: 0,
             latency_max: millis(2),
-            steady: true,
-            crashes: 0,
-            pauses: 0,
-            changes: 0,
-            cuts: 0,
-            repairs: 0,
-            jumps: 0,
-            transfers: 0,
-            foreign_messages: 0,
-            skewed: false,
-            planned: false,
+            has_constant_latency: true,
+            crash_chance: 0,
+            pause_chance: 0,
+            membership_change_chance: 0,
+            cut_chance: 0,
+            repair_chance: 0,
+            clock_jump_chance: 0,
+            transfer_chance: 0,
+            foreign_message_chance: 0,
+            has_clock_skew: false,
+            follows_plan: false,
             ..self.clone()
         }
     }
 }
 
-/// The core's configuration for a run, with limits so small that all are reached.
+/// Draws the core's settings for a run. The limits are small, so that runs reach them.
 pub fn config(rng: &mut StdRng) -> Config {
     let snapshot_chunk_bytes = *[64, 256, 1_024].choose(rng).expect("the list is not empty");
     let log_entries_kept = rng.random_range(0..20);
-    // In a quarter of the runs a leader becomes idle whenever two requests are a heartbeat apart.
+    // In a quarter of the runs a leader becomes idle whenever no request arrives for one heartbeat interval.
     let may_idle = log_entries_kept % 4 == 0;
     Config {
         heartbeat: HEARTBEAT,

@@ -14,23 +14,23 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 
-use super::checkers::state_machine::{HISTORY_BOUNDS, StateMachine};
-use super::checkers::{Before, Cause, CauseKind, Checkers, Step, Verdicts, Violation, is_quorum};
+use super::checkers::state_machine::{HISTORY_BOUNDS, StateMachineChecker};
+use super::checkers::{StateBefore, Cause, CauseKind, Checkers, Step, Verdicts, Violation, is_quorum};
 use super::clients::Clients;
-use super::coverage::{Coverage, Mark};
-use super::history::{History, PeerLog, Written};
+use super::coverage::{Coverage, Counter};
+use super::history::{History, PeerLog, LogChanges};
 use super::network::{Event, Queue};
-use super::peer::{Clock, Machine, Peer};
+use super::peer::{CORRECT_RATE, Clock, StateMachine, Peer};
 use super::trace::{self, Sink};
-use super::weather::{self, Weather};
+use super::weather::{self, Parameters};
 
 /// The cluster id of every run.
 pub const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
 /// Minimum time between two ticks of a peer.
 const TICK_GAP_MIN: Duration = Duration::from_micros(500);
-/// How many steps lie between two checks of a whole log.
+/// A whole log is checked once in this many steps.
 const STEPS_PER_AUDIT: u64 = 64;
-/// Maximum number of steps; a run that needs more loops forever.
+/// Maximum number of steps; a run that needs more steps is taken to be in an endless loop.
 const STEPS_MAX: u64 = 400_000;
 /// Maximum number of steps of a run that continues after violations; about twenty times the usual number.
 const STEPS_AFTER_VIOLATION_MAX: u64 = 10_000;
@@ -40,24 +40,26 @@ pub struct World {
     pub(super) now: Duration,
     pub(super) rng: StdRng,
     pub(super) config: Config,
-    pub(super) weather: Weather,
+    pub(super) parameters: Parameters,
     pub(super) peers: BTreeMap<PeerId, Peer>,
     pub(super) dead: BTreeSet<PeerId>,
     pub(super) queue: Queue,
-    pub(super) cut: BTreeSet<(PeerId, PeerId)>,
-    pub(super) next_peer: u64,
+    /// The links, as (sender, receiver), on which all messages are lost.
+    pub(super) cut_links: BTreeSet<(PeerId, PeerId)>,
+    pub(super) next_peer_id: u64,
     pub(super) clients: Clients,
     pub(super) history: History,
-    pub(super) state: StateMachine,
+    pub(super) state_checker: StateMachineChecker,
     pub(super) coverage: Coverage,
     pub(super) failure: Option<Violation>,
     pub(super) verdicts: Verdicts,
     checkers: Checkers,
     sink: Option<Sink>,
-    sent: u64,
-    arrived: BTreeMap<(PeerId, PeerId), u64>,
-    next_request: Duration,
-    next_fault: Duration,
+    sent_count: u64,
+    /// For each link, the highest number of a message that has arrived. It is used to count reordered messages.
+    newest_arrival: BTreeMap<(PeerId, PeerId), u64>,
+    next_request_at: Duration,
+    next_fault_at: Duration,
     pub(super) steps: u64,
 }
 
@@ -65,9 +67,9 @@ impl World {
     /// Creates a cluster with parameters drawn from the seed.
     pub fn new(seed: u64, sink: Option<Sink>) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let weather = Weather::draw(&mut rng);
+        let parameters = Parameters::draw(&mut rng);
         let config = weather::config(&mut rng);
-        let initial_voters: Vec<PeerId> = (1..=weather.initial_voters).map(PeerId).collect();
+        let initial_voters: Vec<PeerId> = (1..=parameters.initial_voters).map(PeerId).collect();
         let bootstrap_configuration = Configuration {
             voters: initial_voters.iter().copied().collect(),
             contacts: initial_voters
@@ -80,54 +82,54 @@ impl World {
             now: Duration::ZERO,
             rng,
             config,
-            next_peer: weather.initial_voters + 1,
-            weather,
+            next_peer_id: parameters.initial_voters + 1,
+            parameters,
             peers: BTreeMap::new(),
             dead: BTreeSet::new(),
             queue: Queue::default(),
-            cut: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             clients: Clients::default(),
             history: History::new(bootstrap_configuration.clone()),
-            state: StateMachine::default(),
+            state_checker: StateMachineChecker::default(),
             coverage: Coverage::default(),
             failure: None,
             verdicts: Verdicts::default(),
             checkers: Checkers::default(),
             sink,
-            sent: 0,
-            arrived: BTreeMap::new(),
-            next_request: Duration::ZERO,
-            next_fault: Duration::ZERO,
+            sent_count: 0,
+            newest_arrival: BTreeMap::new(),
+            next_request_at: Duration::ZERO,
+            next_fault_at: Duration::ZERO,
             steps: 0,
         };
-        world.note(|world| format!("{:?}", world.weather));
-        for founder in initial_voters {
-            world.start(founder, Start::Bootstrap(bootstrap_configuration.clone()));
+        world.note(|world| format!("{:?}", world.parameters));
+        for voter in initial_voters {
+            world.start(voter, Start::Bootstrap(bootstrap_configuration.clone()));
         }
         world
     }
 
     /// Starts a new peer.
     pub(super) fn start(&mut self, id: PeerId, start: Start) {
-        let per_mille = if self.weather.skewed {
-            self.coverage.mark(Mark::ClockWrong);
+        let per_mille = if self.parameters.has_clock_skew {
+            self.coverage.increment(Counter::ClockWrong);
             self.rng.random_range(700..1_400)
         } else {
-            1_000
+            CORRECT_RATE
         };
         let reading = Duration::from_micros(self.rng.random_range(0..1_000_000));
         let clock = Clock::new(self.now, reading, per_mille);
-        let entropy = StdRng::seed_from_u64(self.rng.random());
-        let raft = Raft::new(self.config.clone(), id, CLUSTER, start, reading, entropy);
+        let raft_rng = StdRng::seed_from_u64(self.rng.random());
+        let raft = Raft::new(self.config.clone(), id, CLUSTER, start, reading, raft_rng);
         self.note(|_| format!("n{} starts", id.0));
-        self.history.begin(id, &raft);
-        let machine = Machine {
+        self.history.add_peer(id, &raft);
+        let machine = StateMachine {
             applied: raft.log().commit(),
             store: Store::new().with_history(HISTORY_BOUNDS),
             history_start: 0,
         };
         let peer = Peer {
-            wake_at: clock.true_time_of(raft.deadline()),
+            next_tick_at: clock.true_time_of(raft.deadline()),
             raft,
             clock,
             local_time: reading,
@@ -146,7 +148,7 @@ impl World {
             if self.now >= end {
                 return;
             }
-            self.run_next_event();
+            self.run_due_events();
             if self.steps > STEPS_MAX {
                 self.fail("bounds", format!("{STEPS_MAX} steps were made"));
             }
@@ -163,40 +165,40 @@ impl World {
 
     /// Stops random requests and faults; only `wait_until_healthy` writes from now on.
     pub(super) fn end_requests(&mut self) {
-        self.next_request = Duration::MAX;
-        self.next_fault = Duration::MAX;
+        self.next_request_at = Duration::MAX;
+        self.next_fault_at = Duration::MAX;
     }
 
     fn next_at(&self) -> Duration {
         let running = self.peers.values().filter(|peer| !peer.paused);
-        let ticks = running.map(|peer| peer.wake_at).min();
-        let others = [Some(self.next_request), Some(self.next_fault), ticks];
-        let others = others.into_iter().chain([self.queue.next_at()]);
-        others.flatten().min().unwrap_or(Duration::MAX)
+        let next_tick = running.map(|peer| peer.next_tick_at).min();
+        let times = [Some(self.next_request_at), Some(self.next_fault_at), next_tick];
+        let times = times.into_iter().chain([self.queue.next_at()]);
+        times.flatten().min().unwrap_or(Duration::MAX)
     }
 
-    fn run_next_event(&mut self) {
+    fn run_due_events(&mut self) {
         while let Some(event) = self.queue.pop(self.now) {
             match event {
                 Event::Arrive(envelope, number) => self.arrive(*envelope, number),
-                Event::SnapshotEncoded(peer) => self.give_snapshot(peer),
+                Event::SnapshotEncoded(peer) => self.deliver_snapshot(peer),
                 Event::Resume(peer) => self.resume(peer),
             }
             if self.failure.is_some() {
                 return;
             }
         }
-        let due = |peer: &Peer| !peer.paused && peer.wake_at <= self.now;
-        let due = self.peers.iter().filter(|(_, peer)| due(peer));
+        let is_due = |peer: &Peer| !peer.paused && peer.next_tick_at <= self.now;
+        let due = self.peers.iter().filter(|(_, peer)| is_due(peer));
         for peer in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.step(peer, Input::Tick, Cause::new(CauseKind::Tick));
         }
-        if self.next_request <= self.now {
-            self.next_request = self.now + self.random_up_to(self.weather.request_gap_max);
-            self.request();
+        if self.next_request_at <= self.now {
+            self.next_request_at = self.now + self.random_up_to(self.parameters.request_gap_max);
+            self.send_random_request();
         }
-        if self.next_fault <= self.now {
-            self.next_fault = self.now + self.random_up_to(self.weather.fault_gap_max);
+        if self.next_fault_at <= self.now {
+            self.next_fault_at = self.now + self.random_up_to(self.parameters.fault_gap_max);
             self.inject_faults();
         }
     }
@@ -209,11 +211,11 @@ impl World {
 
     fn arrive(&mut self, envelope: Envelope, number: u64) {
         let link = (envelope.from, envelope.to);
-        if self.cut.contains(&link) {
-            return self.coverage.mark(Mark::Stopped);
+        if self.cut_links.contains(&link) {
+            return self.coverage.increment(Counter::BlockedByCut);
         }
-        let newest = self.arrived.entry(link).or_default();
-        self.coverage.mark_if(Mark::Reordered, number < *newest);
+        let newest = self.newest_arrival.entry(link).or_default();
+        self.coverage.increment_if(Counter::Reordered, number < *newest);
         *newest = number.max(*newest);
         match self.peers.get_mut(&envelope.to) {
             Some(peer) if peer.paused => peer.inbox.push(envelope),
@@ -224,13 +226,13 @@ impl World {
 
     /// Delivers a message to its receiver.
     pub(super) fn deliver(&mut self, envelope: Envelope) {
-        let (why, writes_after) = match &envelope.message {
+        let (kind, writes_after) = match &envelope.message {
             Message::TimeoutNow => (CauseKind::TimeoutNow, None),
             Message::Append { prev, .. } => (CauseKind::Message, Some(*prev)),
             _ => (CauseKind::Message, None),
         };
         let cause = Cause {
-            why,
+            kind,
             from: Some(envelope.from),
             writes_after,
         };
@@ -246,13 +248,13 @@ impl World {
             return;
         };
         self.steps += 1;
-        let input_text = self.sink.is_some().then(|| trace::input(&input)).flatten();
-        let before = Before::of(&peer.raft);
+        let input_text = self.sink.is_some().then(|| trace::describe_input(&input)).flatten();
+        let before = StateBefore::of(&peer.raft);
         let counters = peer.raft.counters().clone();
-        peer.local_time = peer.local_time.max(peer.clock.local(self.now));
+        peer.local_time = peer.local_time.max(peer.clock.local_time_at(self.now));
         let ready = peer.raft.step(input, peer.local_time);
-        let wake_at = peer.clock.true_time_of(peer.raft.deadline());
-        peer.wake_at = wake_at.max(self.now + TICK_GAP_MIN);
+        let next_tick_at = peer.clock.true_time_of(peer.raft.deadline());
+        peer.next_tick_at = next_tick_at.max(self.now + TICK_GAP_MIN);
         self.coverage.count_step(&counters, &peer.raft);
         if self.sink.is_some() {
             self.trace_step(id, &before, input_text, &ready);
@@ -265,7 +267,7 @@ impl World {
     fn handle_ready(
         &mut self,
         id: PeerId,
-        before: Before,
+        before: StateBefore,
         cause: &Cause,
         ready: Ready,
     ) -> Result<(), Violation> {
@@ -274,11 +276,11 @@ impl World {
         };
         let term = peer.raft.term();
         if let Some(snapshot) = &ready.restore {
-            let restored = StateMachine::restore(id, snapshot).map(|machine| {
+            let restored = StateMachineChecker::restore(id, snapshot).map(|machine| {
                 peer.machine = machine;
                 let store = &peer.machine.store;
-                let state = &self.state;
-                state.compare_restored(id, store, snapshot, &self.history)
+                let checker = &self.state_checker;
+                checker.compare_restored(id, store, snapshot, &self.history)
             });
             let verdict = restored.and_then(|verdict| verdict);
             self.verdicts.record("state_machine", verdict)?;
@@ -290,7 +292,7 @@ impl World {
         let mut applied = Vec::with_capacity(ready.committed.len());
         for entry in &ready.committed {
             let (outcome, verdict) = self
-                .state
+                .state_checker
                 .apply(id, &mut peer.machine, entry, &self.history);
             self.verdicts.record("state_machine", verdict)?;
             self.history.commit(entry, term);
@@ -305,7 +307,7 @@ impl World {
             ready: &ready,
             written,
             now: self.now,
-            local: peer.local_time,
+            local_time: peer.local_time,
             config: &self.config,
         };
         self.checkers
@@ -313,7 +315,7 @@ impl World {
         if self.steps.is_multiple_of(STEPS_PER_AUDIT) {
             self.checkers.audit(id, &peer.raft, &mut self.verdicts)?;
         }
-        self.count_written(id, &before, written);
+        self.count_branches(id, &before, written);
         for (entry, outcome) in ready.committed.iter().zip(&applied) {
             let at = (entry.index, entry.term);
             let verdict = self.on_applied(id, at, outcome.as_ref());
@@ -333,29 +335,29 @@ impl World {
         Ok(())
     }
 
-    fn count_written(&mut self, id: PeerId, before: &Before, written: Written) {
+    fn count_branches(&mut self, id: PeerId, before: &StateBefore, written: LogChanges) {
         let Some(peer) = self.peers.get(&id) else {
             return;
         };
         let log = peer.raft.log();
-        let marks = &mut self.coverage;
-        marks.mark_if(Mark::Truncated, written.replaced.is_some());
-        marks.mark_if(Mark::Compacted, log.base() > before.base);
+        let coverage = &mut self.coverage;
+        coverage.increment_if(Counter::Truncated, written.replaced.is_some());
+        coverage.increment_if(Counter::Compacted, log.base() > before.base);
         let configuration = log.configuration();
-        let changed = log.configuration_index() != before.configuration.0;
+        let has_changed = log.configuration_index() != before.configuration.0;
         let was_joint = self.history.configuration_before(before).is_joint();
         let is_leader = peer.raft.role() == Role::Leader;
-        marks.mark_if(
-            Mark::JointEntered,
-            changed && is_leader && configuration.is_joint(),
+        coverage.increment_if(
+            Counter::JointEntered,
+            has_changed && is_leader && configuration.is_joint(),
         );
-        marks.mark_if(Mark::JointLeft, changed && is_leader && was_joint);
+        coverage.increment_if(Counter::JointLeft, has_changed && is_leader && was_joint);
         let was_leader = before.role == Role::Leader;
-        let deposed = was_leader && !is_leader && peer.raft.term() > before.term;
-        marks.mark_if(Mark::Deposed, deposed);
-        let has_retired = was_leader && !is_leader && !deposed && !configuration.is_voter(id);
-        marks.mark_if(
-            Mark::LeaderRetired,
+        let is_deposed = was_leader && !is_leader && peer.raft.term() > before.term;
+        coverage.increment_if(Counter::Deposed, is_deposed);
+        let has_retired = was_leader && !is_leader && !is_deposed && !configuration.is_voter(id);
+        coverage.increment_if(
+            Counter::LeaderRetired,
             has_retired && log.configuration_index() <= log.commit(),
         );
         if is_leader && log.commit() == before.commit && log.commit() < log.last() {
@@ -364,8 +366,8 @@ impl World {
             let is_of_earlier_term = log
                 .term(next_index)
                 .is_some_and(|term| term < peer.raft.term());
-            marks.mark_if(
-                Mark::OwnTermHeld,
+            coverage.increment_if(
+                Counter::CommitWaitedForOwnTerm,
                 is_of_earlier_term
                     && is_quorum(configuration, |peer| last_index_of(peer) >= next_index),
             );
@@ -374,46 +376,46 @@ impl World {
 
     fn send(&mut self, envelope: Envelope) {
         self.coverage.count_message(&envelope.message);
-        if self.chance(self.weather.lost) {
-            return self.coverage.mark(Mark::Lost);
+        if self.chance_per_mille(self.parameters.loss_chance) {
+            return self.coverage.increment(Counter::Lost);
         }
-        if self.chance(self.weather.doubled) {
-            self.coverage.mark(Mark::Doubled);
+        if self.chance_per_mille(self.parameters.duplicate_chance) {
+            self.coverage.increment(Counter::Duplicated);
             self.enqueue(envelope.clone());
         }
         self.enqueue(envelope);
     }
 
     fn enqueue(&mut self, envelope: Envelope) {
-        self.sent += 1;
-        let mut latency = if self.weather.steady {
-            self.weather.latency_max
+        self.sent_count += 1;
+        let mut latency = if self.parameters.has_constant_latency {
+            self.parameters.latency_max
         } else {
-            self.random_up_to(self.weather.latency_max)
+            self.random_up_to(self.parameters.latency_max)
         };
         // A late TimeoutNow does more harm than other late messages, so TimeoutNow is delayed more often.
         let may_delay_timeout_now =
-            self.weather.very_late > 0 && envelope.message == Message::TimeoutNow;
-        if self.chance(self.weather.very_late) || may_delay_timeout_now && self.chance(300) {
-            self.coverage.mark(Mark::VeryLate);
+            self.parameters.long_delay_chance > 0 && envelope.message == Message::TimeoutNow;
+        if self.chance_per_mille(self.parameters.long_delay_chance) || may_delay_timeout_now && self.chance_per_mille(300) {
+            self.coverage.increment(Counter::VeryLate);
             latency += weather::ELECTION_TIMEOUT.mul_f64(self.rng.random_range(0.5..4.0));
         }
-        let event = Event::Arrive(Box::new(envelope), self.sent);
+        let event = Event::Arrive(Box::new(envelope), self.sent_count);
         self.queue.push(self.now + latency, event);
     }
 
     fn schedule_snapshot(&mut self, id: PeerId) {
-        self.coverage.mark(Mark::SnapshotWanted);
+        self.coverage.increment(Counter::SnapshotWanted);
         let mut delay = Duration::from_micros(50);
-        if self.chance(300) {
-            self.coverage.mark(Mark::SnapshotLate);
+        if self.chance_per_mille(300) {
+            self.coverage.increment(Counter::SnapshotLate);
             delay = self.random_up_to(weather::ELECTION_TIMEOUT);
         }
         self.queue
             .push(self.now + delay, Event::SnapshotEncoded(id));
     }
 
-    fn give_snapshot(&mut self, id: PeerId) {
+    fn deliver_snapshot(&mut self, id: PeerId) {
         let Some(peer) = self.peers.get(&id) else {
             return;
         };
@@ -427,12 +429,12 @@ impl World {
     }
 
     /// True with a chance of `per_mille` in a thousand.
-    pub(super) fn chance(&mut self, per_mille: u32) -> bool {
+    pub(super) fn chance_per_mille(&mut self, per_mille: u32) -> bool {
         per_mille > 0 && self.rng.random_range(0..1_000) < per_mille
     }
 
     /// A random peer that is not paused.
-    pub(super) fn any_running(&mut self) -> Option<PeerId> {
+    pub(super) fn random_running_peer(&mut self) -> Option<PeerId> {
         let running = self.peers.iter().filter(|(_, peer)| !peer.paused);
         running.map(|(id, _)| *id).choose(&mut self.rng)
     }
@@ -451,7 +453,7 @@ impl World {
             .choose(&mut self.rng)
     }
 
-    /// Records a violation; the run ends.
+    /// Records a violation. The run ends, unless [`Verdicts::should_continue`] is set.
     pub(super) fn fail(&mut self, property: &'static str, text: String) {
         self.note(|_| format!("VIOLATED {property}: {text}"));
         if let Err(violation) = self.verdicts.record(property, Err(text)) {
@@ -460,7 +462,7 @@ impl World {
     }
 
     /// Checks every log completely.
-    pub(super) fn audit(&mut self) {
+    pub(super) fn audit_logs(&mut self) {
         for (id, peer) in &self.peers {
             let audited = self.checkers.audit(*id, &peer.raft, &mut self.verdicts);
             if let Err(violation) = audited {
@@ -472,7 +474,7 @@ impl World {
     /// Adds a line to the timeline for an event that is not a step, such as a fault.
     pub(super) fn note(&mut self, text: impl FnOnce(&Self) -> String) {
         if self.sink.is_some() {
-            let line = trace::note(self.now, &text(self));
+            let line = trace::note_line(self.now, &text(self));
             self.write_trace(&line);
         }
     }
@@ -486,14 +488,14 @@ impl World {
     fn trace_step(
         &mut self,
         id: PeerId,
-        before: &Before,
+        before: &StateBefore,
         input_text: Option<String>,
         ready: &Ready,
     ) {
         let Some(peer) = self.peers.get(&id) else {
             return;
         };
-        for line in trace::step(self.now, &peer.raft, before, input_text, ready) {
+        for line in trace::step_lines(self.now, &peer.raft, before, input_text, ready) {
             self.write_trace(&line);
         }
     }

@@ -1,6 +1,6 @@
 //! [`AppliedHistory`]: every change that the replicas applied. The checkers compare what clients saw with it.
 //!
-//! Each node's changes are read from the source of its API's watches, without HTTP. Every committed entry is applied
+//! Each node's changes are read directly from the actor that feeds its API's watches. Every committed entry is applied
 //! individually by some replica, so all replicas together leave no gap. If there is a gap anyway,
 //! [`AppliedHistory::gaps`] returns it and the run fails, because requests in the gap cannot be checked.
 //!
@@ -20,7 +20,7 @@ use kagero::store::{Event, Record, Revision};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::clients::watchers::parse_floor;
+use crate::clients::watchers::parse_gone_revision;
 use crate::history::epochs::{
     AppliedProgress, EpochStart, Fingerprint, Fnv, StoreFingerprints, epoch_of, first_revision,
 };
@@ -35,7 +35,7 @@ pub const BUDGET_PREFIX: &str = "poddisruptionbudgets.policy/default/";
 /// Pause before another attempt to watch a replica that refused because it is being replaced.
 const WATCH_RETRY_DELAY_MS: u64 = 50;
 
-/// The part of a ConfigMap that checkers compare, beside its name.
+/// The part of a ConfigMap that checkers compare, besides its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Content {
     /// `metadata.labels`.
@@ -62,7 +62,7 @@ impl Content {
 
 /// An object at some revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct ObjectState {
     /// The revision of its last change.
     pub revision: Revision,
     /// Its content.
@@ -77,9 +77,9 @@ pub struct Change {
     /// The object's name.
     pub name: String,
     /// The state before; `None` if the object did not exist.
-    pub previous: Option<State>,
+    pub previous: Option<ObjectState>,
     /// The state after; `None` if the object was deleted.
-    pub current: Option<State>,
+    pub current: Option<ObjectState>,
 }
 
 /// Two replicas applied different changes at the same revision.
@@ -99,69 +99,69 @@ pub struct ChangesDiffer {
 /// Invariant: it holds either all changes of a revision or none.
 #[derive(Debug, Default)]
 pub struct AppliedHistory {
-    revisions: BTreeMap<Revision, Applied>,
+    revisions: BTreeMap<Revision, AppliedRevision>,
     initial_states: BTreeMap<Revision, InitialState>,
     /// Like `initial_states`, but with the whole store, as replicas showed it.
     beginnings: BTreeMap<Revision, EpochStart>,
-    /// The revision after each log entry, by epoch and index; with the lowest term in which a replica was seen there.
+    /// By epoch and log index: the lowest term of a replica that had applied that entry, and the revision after it.
     revision_by_entry: BTreeMap<(u64, Index), (Term, Revision)>,
     /// The newest revision that each process was seen at, by epoch.
     newest_by_process: BTreeMap<(u64, PeerId), Revision>,
-    /// First revisions of replicas' histories that began with a snapshot.
+    /// A floor is the revision after which a replica's watch history begins, because the replica loaded a snapshot.
     floors: BTreeSet<Revision>,
     /// The newest revision in any response to a client, even if no watched object changed at that revision.
     newest_answered: Revision,
 }
 
 /// The watched objects with which a later epoch begins, by name.
-pub type InitialState = BTreeMap<String, State>;
+pub type InitialState = BTreeMap<String, ObjectState>;
 
 #[derive(Debug)]
-struct Applied {
-    by: String,
+struct AppliedRevision {
+    first_node: String,
     digest: u64,
     changes: Vec<Change>,
     /// All keys that were changed, with their new records.
     key_changes: Vec<KeyChange>,
     pod_and_budget_events: Vec<Event>,
-    weight: Weight,
+    size: HistorySize,
 }
 
 /// The size of changes in a watch history, computed in the same way as in the product.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weight {
-    /// Events.
+pub struct HistorySize {
+    /// Number of events.
     pub events: usize,
-    /// Bytes.
+    /// Number of bytes.
     pub bytes: usize,
 }
 
-impl Weight {
+impl HistorySize {
     /// Size of an event without its key and its previous value (`EVENT_OVERHEAD_BYTES` of the product's history).
     const OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 
     fn of(events: &[Event]) -> Self {
-        let cost = |event: &Event| {
-            let previous_bytes = event.previous.as_ref().map_or(0, |was| was.value.len());
+        let event_bytes = |event: &Event| {
+            let previous_bytes = event.previous.as_ref().map_or(0, |old| old.value.len());
             Self::OVERHEAD_BYTES + event.key.len() + previous_bytes
         };
         Self {
             events: events.len(),
-            bytes: events.iter().map(cost).sum(),
+            bytes: events.iter().map(event_bytes).sum(),
         }
     }
 }
 
-/// A key with its new record; `None` if it was deleted.
+/// A key with the fingerprint of its new record; `None` if the key was deleted.
 type KeyChange = (Arc<str>, Option<Fingerprint>);
 
 impl AppliedHistory {
-    /// Adds changes that a replica applied, all of one revision. Returns whether they are new.
+    /// Adds all changes of one revision that a replica applied. Returns whether they are new.
     pub fn add(&mut self, node: &str, events: &[Event]) -> Result<bool, ChangesDiffer> {
         let Some(first) = events.first() else {
             return Ok(false);
         };
-        let changes = events.iter().filter_map(change).collect();
+        let changes = events.iter().filter_map(watched_change).collect();
         let key_change = |event: &Event| {
             (
                 event.key.clone(),
@@ -169,17 +169,17 @@ impl AppliedHistory {
             )
         };
         let key_changes = events.iter().map(key_change).collect();
-        let is_kept = |event: &&Event| {
+        let is_pod_or_budget = |event: &&Event| {
             event.key.starts_with(POD_PREFIX) || event.key.starts_with(BUDGET_PREFIX)
         };
-        let weight = Weight::of(events);
-        let applied = Applied {
-            by: node.to_owned(),
+        let size = HistorySize::of(events);
+        let applied = AppliedRevision {
+            first_node: node.to_owned(),
             digest: digest(events),
             changes,
             key_changes,
-            pod_and_budget_events: events.iter().filter(is_kept).cloned().collect(),
-            weight,
+            pod_and_budget_events: events.iter().filter(is_pod_or_budget).cloned().collect(),
+            size,
         };
         self.insert(node, first.revision, applied)
     }
@@ -194,13 +194,13 @@ impl AppliedHistory {
         let mut digest = Fnv::default();
         digest.feed(format!("{change:?}").as_bytes());
         let revision = change.revision;
-        let applied = Applied {
-            by: node.to_owned(),
+        let applied = AppliedRevision {
+            first_node: node.to_owned(),
             digest: digest.0,
             changes: vec![change],
             key_changes: Vec::new(),
             pod_and_budget_events: Vec::new(),
-            weight: Weight::default(),
+            size: HistorySize::default(),
         };
         self.insert(node, revision, applied)
     }
@@ -209,7 +209,7 @@ impl AppliedHistory {
         &mut self,
         node: &str,
         revision: Revision,
-        applied: Applied,
+        applied: AppliedRevision,
     ) -> Result<bool, ChangesDiffer> {
         if let Some(first) = self.revisions.get(&revision) {
             if first.digest == applied.digest {
@@ -217,7 +217,7 @@ impl AppliedHistory {
             }
             return Err(ChangesDiffer {
                 revision,
-                first: first.by.clone(),
+                first: first.first_node.clone(),
                 node: node.to_owned(),
             });
         }
@@ -318,11 +318,11 @@ impl AppliedHistory {
     }
 
     /// The size of all changes after a revision.
-    pub fn weight_since(&self, after: Revision) -> Weight {
+    pub fn size_since(&self, after: Revision) -> HistorySize {
         let later = self.revisions.range(after + 1..);
-        later.fold(Weight::default(), |sum, (_, applied)| Weight {
-            events: sum.events + applied.weight.events,
-            bytes: sum.bytes + applied.weight.bytes,
+        later.fold(HistorySize::default(), |sum, (_, applied)| HistorySize {
+            events: sum.events + applied.size.events,
+            bytes: sum.bytes + applied.size.bytes,
         })
     }
 
@@ -353,11 +353,11 @@ impl AppliedHistory {
     }
 
     /// The watched objects at a revision, by name.
-    pub fn at(&self, revision: Revision) -> BTreeMap<&str, &State> {
+    pub fn objects_at(&self, revision: Revision) -> BTreeMap<&str, &ObjectState> {
         let initial_state = self.initial_states.range(..=revision).next_back();
         let (epoch_start, initial_state) = initial_state.unzip();
         let initial_state = initial_state.into_iter().flatten();
-        let mut objects: BTreeMap<&str, &State> = initial_state
+        let mut objects: BTreeMap<&str, &ObjectState> = initial_state
             .map(|(name, state)| (name.as_str(), state))
             .collect();
         for change in self.changes(epoch_start.copied().unwrap_or_default(), revision) {
@@ -379,7 +379,7 @@ impl AppliedHistory {
     }
 
     /// All changes of watched objects, in order.
-    pub fn all(&self) -> impl Iterator<Item = &Change> {
+    pub fn all_changes(&self) -> impl Iterator<Item = &Change> {
         self.revisions.values().flat_map(|applied| &applied.changes)
     }
 
@@ -391,8 +391,8 @@ impl AppliedHistory {
             .filter(|(_, events)| !events.is_empty())
     }
 
-    /// Ranges of revisions that no replica was seen applying, as (last before, first after), from the first revision
-    /// seen on. The jump from an epoch's last revision to the start of the next epoch is not a gap.
+    /// Ranges of revisions that no replica was seen applying, as (revision before the gap, revision after the gap). The
+    /// jump from an epoch's last revision to the start of the next epoch is not a gap.
     pub fn gaps(&self) -> Vec<(Revision, Revision)> {
         let mut gaps = Vec::new();
         let mut last = 0;
@@ -408,7 +408,7 @@ impl AppliedHistory {
         gaps
     }
 
-    /// Records that this revision exists, whatever changed there.
+    /// Records that this revision exists, even if no watched object changed at it.
     pub fn note_revision(&mut self, revision: Revision) {
         self.newest_answered = self.newest_answered.max(revision);
     }
@@ -429,22 +429,22 @@ fn apply_key_changes(store: &mut StoreFingerprints, key_changes: &[KeyChange]) {
     }
 }
 
-pub(crate) fn state(record: &Record) -> State {
+pub(crate) fn to_state(record: &Record) -> ObjectState {
     // The API admits only JSON. Anything else would show as an empty object, which a checker would report.
     let object: Value = serde_json::from_slice(&record.value).unwrap_or_default();
-    State {
+    ObjectState {
         revision: record.mod_revision,
         content: Rc::new(Content::of(&object)),
     }
 }
 
-fn change(event: &Event) -> Option<Change> {
+fn watched_change(event: &Event) -> Option<Change> {
     let name = event.key.strip_prefix(WATCHED_PREFIX)?;
     Some(Change {
         revision: event.revision,
         name: name.to_owned(),
-        previous: event.previous.as_ref().map(state),
-        current: event.current.as_ref().map(state),
+        previous: event.previous.as_ref().map(to_state),
+        current: event.current.as_ref().map(to_state),
     })
 }
 
@@ -455,9 +455,9 @@ fn digest(events: &[Event]) -> u64 {
         hash.feed(event.key.as_bytes());
         for record in [&event.previous, &event.current] {
             let version = record.as_ref().map_or(0, |record| record.version);
-            let changed = record.as_ref().map_or(0, |record| record.mod_revision);
+            let mod_revision = record.as_ref().map_or(0, |record| record.mod_revision);
             hash.feed(&version.to_le_bytes());
-            hash.feed(&changed.to_le_bytes());
+            hash.feed(&mod_revision.to_le_bytes());
         }
         if let Some(record) = &event.current {
             hash.feed(&record.value);
@@ -467,20 +467,20 @@ fn digest(events: &[Event]) -> u64 {
 }
 
 /// Records what a node's replica applies, as long as its process lives.
-pub(crate) async fn tap(
+pub(crate) async fn record_replica(
     world: World,
     node: String,
     watch: Recipient<Watch>,
     cluster_view: watch::Receiver<Option<ClusterView>>,
 ) {
-    let initial_states = tap_initial_states(&world, &node, cluster_view.clone());
+    let initial_states = record_initial_states(&world, &node, cluster_view.clone());
     tokio::join!(
-        tap_changes(&world, &node, watch, cluster_view),
+        record_changes(&world, &node, watch, cluster_view),
         initial_states
     );
 }
 
-async fn tap_initial_states(
+async fn record_initial_states(
     world: &World,
     node: &str,
     mut cluster_view: watch::Receiver<Option<ClusterView>>,
@@ -497,7 +497,7 @@ async fn tap_initial_states(
                 match world.applied_history().begin(node, epoch_start, beginning) {
                     Ok(true) => world.count("cluster: epoch begun", 1),
                     Ok(false) => {}
-                    Err(error) => world.report_broken(error.to_string()),
+                    Err(error) => world.report_violation(error.to_string()),
                 }
             }
         }
@@ -507,7 +507,7 @@ async fn tap_initial_states(
     }
 }
 
-async fn tap_changes(
+async fn record_changes(
     world: &World,
     node: &str,
     watch: Recipient<Watch>,
@@ -542,7 +542,7 @@ async fn tap_changes(
                     break;
                 }
                 Ok(Err(status)) => {
-                    if let Some(floor) = parse_floor(&status.message) {
+                    if let Some(floor) = parse_gone_revision(&status.message) {
                         world.applied_history().add_floor(floor);
                     }
                 }
@@ -562,7 +562,7 @@ fn record_events(world: &World, node: &str, events: &[Event]) {
                 .iter()
                 .for_each(|event| count_event(world, event)),
             Ok(false) => {}
-            Err(error) => world.report_broken(error.to_string()),
+            Err(error) => world.report_violation(error.to_string()),
         }
     }
 }

@@ -1,5 +1,5 @@
 //! [`EpochStart`]: the state with which an epoch began after a recovery or a restore. It holds fingerprints of the
-//! whole store, and the ConfigMap in which the product describes the recovery or restore (the "record").
+//! whole store, and the ConfigMap in which the product describes the recovery or restore (the "origin record").
 //! `checkers/initial_states.rs` checks this state.
 
 use std::collections::BTreeMap;
@@ -11,32 +11,32 @@ use kagero::store::{Record, Revision, View};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::history::applied::{InitialState, WATCHED_PREFIX, state};
+use crate::history::applied::{InitialState, WATCHED_PREFIX, to_state};
 
-/// A revision has its epoch in the high bits, above this many low bits. The store documents this layout.
-const EPOCH_BITS: u32 = 40;
+/// A revision has its epoch in the high bits, above this many low bits, as in the product's store.
+const EPOCH_SHIFT: u32 = 40;
 /// Key prefix, followed by an epoch. The value is the last revision that is certainly in the epoch's initial state.
 const EPOCH_BEGAN_PREFIX: &str = "kagero-generation-began/";
 /// Key prefix, followed by a node's name. The value lists the pods that were bound to the node when an epoch began.
 const KNOWN_PODS_PREFIX: &str = "kagero-known-pods/";
 /// Key prefix of the recovery and restore records, followed by their kind and epoch.
-const RECORD_PREFIX: &str = "configmaps/kube-system/kagero-";
+const ORIGIN_RECORD_PREFIX: &str = "configmaps/kube-system/kagero-";
 
 /// The first revision of an epoch.
 pub fn first_revision(epoch: u64) -> Revision {
-    epoch << EPOCH_BITS
+    epoch << EPOCH_SHIFT
 }
 
 /// The epoch of a revision.
 pub fn epoch_of(revision: Revision) -> u64 {
-    revision >> EPOCH_BITS
+    revision >> EPOCH_SHIFT
 }
 
-/// Fingerprint of a key's record. It changes with every change of the key.
+/// Fingerprint of a key's [`Record`] in the store. It changes with every change of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint {
     /// The revision of its last change.
-    pub changed: Revision,
+    pub mod_revision: Revision,
     /// Hash of the whole record.
     pub digest: u64,
 }
@@ -50,7 +50,7 @@ impl Fingerprint {
         }
         hash.feed(&record.value);
         Self {
-            changed: record.mod_revision,
+            mod_revision: record.mod_revision,
             digest: hash.0,
         }
     }
@@ -62,7 +62,7 @@ pub type StoreFingerprints = BTreeMap<Arc<str>, Fingerprint>;
 /// How an epoch began, as the product recorded it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// From a snapshot, or empty.
+    /// From a snapshot, or with an empty store.
     Restore(RestoreRecord),
     /// From a survivor's log.
     Recovery(RecoveryRecord),
@@ -77,16 +77,16 @@ pub struct EpochStart {
     pub watched: InitialState,
     /// The epoch's restore and recovery records. A correct epoch has one record.
     pub origins: Vec<Origin>,
-    /// The last revision that the epoch declares certainly committed.
+    /// The last revision of the previous epoch that the new epoch claims to contain for certain.
     pub committed: Option<Revision>,
 }
 
 impl EpochStart {
     /// Reads the state from a replica that is at the epoch's first revision.
     pub fn of(view: &View, epoch: u64) -> Self {
-        let restore = record(view, "restore", epoch).map(Origin::Restore);
-        let recovery = record(view, "recovery", epoch).map(Origin::Recovery);
-        let began = view.get(&format!("{EPOCH_BEGAN_PREFIX}{epoch}"));
+        let restore = read_origin_record(view, "restore", epoch).map(Origin::Restore);
+        let recovery = read_origin_record(view, "recovery", epoch).map(Origin::Recovery);
+        let began_record = view.get(&format!("{EPOCH_BEGAN_PREFIX}{epoch}"));
         let watched = view.range(WATCHED_PREFIX);
         let name = |key: &str| key.strip_prefix(WATCHED_PREFIX).map(str::to_owned);
         Self {
@@ -95,27 +95,28 @@ impl EpochStart {
                 .map(|(key, record)| (Arc::from(key), Fingerprint::of(record)))
                 .collect(),
             watched: watched
-                .filter_map(|(key, record)| Some((name(key)?, state(record))))
+                .filter_map(|(key, record)| Some((name(key)?, to_state(record))))
                 .collect(),
             origins: restore.into_iter().chain(recovery).collect(),
-            committed: began.and_then(|began| std::str::from_utf8(&began.value).ok()?.parse().ok()),
+            committed: began_record.and_then(|began_record| std::str::from_utf8(&began_record.value).ok()?.parse().ok()),
         }
     }
 }
 
-fn record<R: DeserializeOwned>(view: &View, kind: &str, epoch: u64) -> Option<R> {
-    let key = format!("{RECORD_PREFIX}{kind}-{epoch}");
+fn read_origin_record<R: DeserializeOwned>(view: &View, kind: &str, epoch: u64) -> Option<R> {
+    let key = format!("{ORIGIN_RECORD_PREFIX}{kind}-{epoch}");
     let object: Value = serde_json::from_slice(&view.get(&key)?.value).ok()?;
     serde_json::from_str(object["data"]["record.json"].as_str()?).ok()
 }
 
-/// Whether an epoch writes this key itself at its first revision: its records, and the nodes' known pods.
+/// Whether an epoch writes this key itself at its first revision: its origin record, its key under
+/// `EPOCH_BEGAN_PREFIX`, and the lists of the nodes' pods.
 pub fn is_written_at_epoch_start(key: &str, epoch: u64) -> bool {
-    let record = |kind| key == format!("{RECORD_PREFIX}{kind}-{epoch}");
+    let is_origin_record = |kind| key == format!("{ORIGIN_RECORD_PREFIX}{kind}-{epoch}");
     key.starts_with(KNOWN_PODS_PREFIX)
         || key == format!("{EPOCH_BEGAN_PREFIX}{epoch}")
-        || record("restore")
-        || record("recovery")
+        || is_origin_record("restore")
+        || is_origin_record("recovery")
 }
 
 /// How far a replica had applied its log at some moment.
@@ -123,7 +124,7 @@ pub fn is_written_at_epoch_start(key: &str, epoch: u64) -> bool {
 pub struct AppliedProgress {
     /// The replica's epoch.
     pub epoch: u64,
-    /// An upper bound of the term.
+    /// An upper bound for the term of the last applied entry.
     pub term: Term,
     /// Index of the last entry that it had applied.
     pub applied: Index,

@@ -1,6 +1,6 @@
 //! [`Coverage`]: counts how often each fault and each noteworthy branch of the product happened, in one run or in many.
 //!
-//! This is not line coverage: it counts the events that the Raft paper and the design name.
+//! This is not line coverage: it counts the events that matter in the Raft paper and in Kagero's design.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -70,36 +70,37 @@ fn is_in_group(name: &str, group: &str) -> bool {
         .is_some_and(|(prefix, _)| prefix == group)
 }
 
-/// Counts events from a given moment on, although each process counts from its own start.
+/// Counts the events of all processes from a chosen moment on. Each process counts from its own start, so the total at
+/// that moment is subtracted.
 #[derive(Clone, Debug, Default)]
-pub struct Since {
-    gone: Coverage,
-    before: Coverage,
+pub struct EventCounter {
+    ended_processes: Coverage,
+    baseline: Coverage,
 }
 
-impl Since {
+impl EventCounter {
     /// Adds the final counts of a process that has ended.
-    pub fn end<'a>(&mut self, counted: impl IntoIterator<Item = (&'a str, u64)>) {
-        self.gone.add_all(counted);
+    pub fn add_ended_process<'a>(&mut self, final_counts: impl IntoIterator<Item = (&'a str, u64)>) {
+        self.ended_processes.add_all(final_counts);
     }
 
     /// The final counts of all ended processes.
-    pub fn gone(&self) -> &Coverage {
-        &self.gone
+    pub fn ended_processes(&self) -> &Coverage {
+        &self.ended_processes
     }
 
     /// Starts counting now. `total`, the counts of all processes so far, is subtracted from later totals.
-    pub fn begin(&mut self, total: Coverage) {
-        self.before = total;
+    pub fn set_baseline(&mut self, total: Coverage) {
+        self.baseline = total;
     }
 
-    /// The part of `total` that was counted since the start.
+    /// The part of `total` that was counted since [`Self::set_baseline`].
     pub fn counts(&self, total: &Coverage) -> Vec<(String, u64)> {
-        let since = |(name, times): (&str, u64)| {
-            let before = self.before.of(name);
-            (name.to_owned(), times.saturating_sub(before))
+        let subtract_baseline = |(name, times): (&str, u64)| {
+            let baseline = self.baseline.of(name);
+            (name.to_owned(), times.saturating_sub(baseline))
         };
-        total.iter().map(since).collect()
+        total.iter().map(subtract_baseline).collect()
     }
 }
 
@@ -136,24 +137,24 @@ mod tests {
         let mut coverage = Coverage::default();
         coverage.add_all([("raft: election_won", 3), ("raft-like: else", 1)]);
         coverage.forget("raft");
-        let left: Vec<_> = coverage.iter().collect();
-        assert_eq!(left, [("raft-like: else", 1)]);
+        let remaining: Vec<_> = coverage.iter().collect();
+        assert_eq!(remaining, [("raft-like: else", 1)]);
     }
 
     #[test]
-    fn counters_of_ended_nodes_count_since_the_start_only() {
-        let mut since = Since::default();
-        since.end([("election_won", 1)]);
-        let with_living = |of_gone: &Coverage, elections| {
-            let mut total = of_gone.clone();
+    fn ended_processes_add_only_the_events_after_the_baseline() {
+        let mut counter = EventCounter::default();
+        counter.add_ended_process([("election_won", 1)]);
+        let total_with_living_process = |ended_counts: &Coverage, elections| {
+            let mut total = ended_counts.clone();
             total.add("election_won", elections);
             total
         };
-        since.begin(with_living(since.gone(), 2));
-        let counts = since.counts(&with_living(since.gone(), 2));
+        counter.set_baseline(total_with_living_process(counter.ended_processes(), 2));
+        let counts = counter.counts(&total_with_living_process(counter.ended_processes(), 2));
         assert_eq!(counts, [("election_won".to_owned(), 0)]);
-        since.end([("election_won", 3)]);
-        let counts = since.counts(since.gone());
+        counter.add_ended_process([("election_won", 3)]);
+        let counts = counter.counts(counter.ended_processes());
         assert_eq!(counts, [("election_won".to_owned(), 1)]);
     }
 }

@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 /// A measured quantity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Figure {
-    /// From the leader's death until a client's write is acknowledged by its successor.
+    /// From the leader's death until the next leader acknowledges a client's write.
     Failover,
     /// From a voter's death until the wanted number of voters is alive again. Further deaths prolong this time.
     FullRedundancy,
     /// Like `FullRedundancy`, but the time starts when the newest voter's process started, if that was after the death.
-    /// So this figure excludes the time in which machines were away.
+    /// So this figure excludes the wait for a new machine.
     Replacement,
-    /// From the operator's confirmation, or from the return of the last necessary process, until a client's write is
-    /// acknowledged in the new epoch.
+    /// From the operator's confirmation of a recovery, or from the return of the last necessary process, until a
+    /// client's write is acknowledged in the new epoch.
     RecoveryTime,
     /// Age of the oldest lost acknowledged write at the moment when the majority or all nodes were lost; 0 if no write
     /// is lost.
@@ -26,7 +26,8 @@ pub enum Figure {
     LostWrites,
     /// From the moment when the leader's process learns that its machine will be taken away, until another node leads.
     HandOver,
-    /// From the moment when a machine's process learns of its termination until its pods also run on other machines.
+    /// From the moment when a node learns that its machine will be taken away, until replacements for its pods run on
+    /// other machines.
     Replaced,
 }
 
@@ -35,7 +36,7 @@ pub enum Figure {
 pub enum Unit {
     /// Milliseconds: simulated time, or real time for real processes.
     Milliseconds,
-    /// A number of things.
+    /// A number, for example of lost writes.
     Count,
 }
 
@@ -82,7 +83,7 @@ pub struct Distribution {
 
 impl Figures {
     /// Adds a time.
-    pub fn time(&mut self, figure: Figure, took: Duration) {
+    pub fn add_time(&mut self, figure: Figure, took: Duration) {
         debug_assert_eq!(figure.unit(), Unit::Milliseconds);
         let millis =
             u64::try_from(took.as_millis()).expect("the milliseconds of a run fit into a u64");
@@ -90,7 +91,7 @@ impl Figures {
     }
 
     /// Adds a number.
-    pub fn count(&mut self, figure: Figure, number: usize) {
+    pub fn add_count(&mut self, figure: Figure, number: usize) {
         debug_assert_eq!(figure.unit(), Unit::Count);
         self.0.entry(figure).or_default().push(number as u64);
     }
@@ -104,8 +105,8 @@ impl Figures {
 
     /// The distribution of each figure that has samples.
     pub fn distributions(&self) -> impl Iterator<Item = (Figure, Distribution)> {
-        let measured = self.0.iter();
-        measured.filter_map(|(figure, samples)| Some((*figure, distribution(samples)?)))
+        let by_figure = self.0.iter();
+        by_figure.filter_map(|(figure, samples)| Some((*figure, distribution(samples)?)))
     }
 }
 
@@ -141,13 +142,15 @@ mod tests {
     #[test]
     fn merging_keeps_the_samples_of_both_runs() {
         let (mut one, mut other) = (Figures::default(), Figures::default());
-        one.time(Figure::Failover, Duration::from_millis(300));
-        other.time(Figure::Failover, Duration::from_millis(500));
-        other.count(Figure::LostWrites, 3);
+        one.add_time(Figure::Failover, Duration::from_millis(300));
+        other.add_time(Figure::Failover, Duration::from_millis(500));
+        other.add_count(Figure::LostWrites, 3);
         one.merge(&other);
         let all: Vec<_> = one.distributions().collect();
         assert_eq!(all.len(), 2);
-        assert_eq!((all[0].1.samples, all[0].1.max), (2, 500));
-        assert_eq!((all[1].0, all[1].1.max), (Figure::LostWrites, 3));
+        let (_, failover) = all[0];
+        assert_eq!((failover.samples, failover.max), (2, 500));
+        let (figure, lost_writes) = all[1];
+        assert_eq!((figure, lost_writes.max), (Figure::LostWrites, 3));
     }
 }

@@ -1,8 +1,8 @@
 //! [`Meter`]: measures in every run how long the cluster takes to recover. The world reports deaths, starts and
 //! acknowledged writes, and after each step the meter checks whether an outage is over.
 //!
-//! It only observes. `sim measure` adds a client that writes during outages (`clients/probe.rs`), because most of the
-//! usual clients wait for a dead machine then.
+//! The meter only observes. `sim measure` adds a client that writes during outages (`clients/probe.rs`), because during
+//! an outage most of the other clients are waiting for a dead machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,10 +25,11 @@ pub(crate) struct Meter {
     outages: Vec<Outage>,
     /// Since when fewer voters than wanted are alive.
     degraded_since: Option<Duration>,
-    started: BTreeMap<PeerId, Duration>,
-    acknowledged: BTreeMap<Revision, Duration>,
+    started_at: BTreeMap<PeerId, Duration>,
+    /// When the write of each revision was acknowledged.
+    acknowledged_at: BTreeMap<Revision, Duration>,
     /// The highest epoch and term known at any death.
-    newest: LeaderTerm,
+    highest_term: LeaderTerm,
     disaster_at: Option<Duration>,
 }
 
@@ -40,21 +41,21 @@ struct Outage {
     /// Only a leader with a later epoch or term ends the outage.
     failed_term: LeaderTerm,
     /// The store's revision when the new leader began to lead. Only a later write ends the outage.
-    leads_after: Option<Revision>,
+    takeover_revision: Option<Revision>,
 }
 
 /// Published state of a running process: its Raft state and its store's revision.
-pub(crate) type Seen<'a> = (&'a SoftState, Revision);
+pub(crate) type ProcessState<'a> = (&'a SoftState, Revision);
 
-fn term(soft_state: &SoftState) -> LeaderTerm {
+fn epoch_and_term(soft_state: &SoftState) -> LeaderTerm {
     (soft_state.cluster.epoch, soft_state.term)
 }
 
 /// The process with the highest epoch and term among those that lead.
-fn leader<'a>(seen: &[Seen<'a>]) -> Option<Seen<'a>> {
-    let leading = seen.iter().filter(|(soft_state, _)| soft_state.leads);
+fn leader<'a>(states: &[ProcessState<'a>]) -> Option<ProcessState<'a>> {
+    let leading = states.iter().filter(|(soft_state, _)| soft_state.leads);
     leading
-        .max_by_key(|(soft_state, _)| term(soft_state))
+        .max_by_key(|(soft_state, _)| epoch_and_term(soft_state))
         .copied()
 }
 
@@ -66,11 +67,11 @@ impl Meter {
 
     /// Adds a time that a scenario measured itself.
     pub(crate) fn add(&mut self, figure: Figure, took: Duration) {
-        self.figures.time(figure, took);
+        self.figures.add_time(figure, took);
     }
 
     /// Whether [`Meter::observe`] must be called after each step.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_measuring(&self) -> bool {
         self.degraded_since.is_some() || !self.outages.is_empty()
     }
 
@@ -81,54 +82,56 @@ impl Meter {
 
     /// Records that a process started.
     pub(crate) fn on_start(&mut self, now: Duration, id: PeerId) {
-        self.started.insert(id, now);
+        self.started_at.insert(id, now);
     }
 
-    /// Records that a process dies; `seen` is the state of all processes, including this one.
-    pub(crate) fn on_death(&mut self, now: Duration, id: PeerId, seen: &[Seen<'_>]) {
-        let newest = seen.iter().max_by_key(|(soft_state, _)| term(soft_state));
-        let Some((newest, _)) = leader(seen).or(newest.copied()) else {
+    /// Records that a process dies; `states` is the state of all processes, including this one.
+    pub(crate) fn on_death(&mut self, now: Duration, id: PeerId, states: &[ProcessState<'_>]) {
+        let newest = states.iter().max_by_key(|(soft_state, _)| epoch_and_term(soft_state));
+        let Some((newest, _)) = leader(states).or(newest.copied()) else {
             return;
         };
-        self.newest = self.newest.max(term(newest));
+        self.highest_term = self.highest_term.max(epoch_and_term(newest));
         if newest.configuration.voters.contains(&id) {
             self.degraded_since.get_or_insert(now);
         }
         if newest.leads && newest.id == id {
-            self.begin(Figure::Failover, now, term(newest));
+            self.begin_outage(Figure::Failover, now, epoch_and_term(newest));
         }
     }
 
-    /// Records that a disaster (the loss of a majority or of all nodes) happens now. Only then are lost writes counted.
+    /// Records that a disaster (the loss of a majority or of all nodes) happens now. Lost writes are counted only in
+    /// runs with a disaster.
     pub(crate) fn on_disaster(&mut self, now: Duration) {
         self.disaster_at.get_or_insert(now);
     }
 
     /// Starts to measure a recovery. Call it when all preconditions of the recovery are met.
-    pub(crate) fn on_recovery(&mut self, now: Duration, seen: &[Seen<'_>]) {
-        let known = seen.iter().map(|(soft_state, _)| term(soft_state)).max();
-        let (epoch, _) = self.newest.max(known.unwrap_or_default());
-        self.begin(Figure::RecoveryTime, now, (epoch, Term::MAX));
+    pub(crate) fn on_recovery(&mut self, now: Duration, states: &[ProcessState<'_>]) {
+        let highest_now = states.iter().map(|(soft_state, _)| epoch_and_term(soft_state)).max();
+        let (epoch, _) = self.highest_term.max(highest_now.unwrap_or_default());
+        // With `Term::MAX`, only a leader of a later epoch ends the outage.
+        self.begin_outage(Figure::RecoveryTime, now, (epoch, Term::MAX));
     }
 
-    fn begin(&mut self, figure: Figure, since: Duration, failed_term: LeaderTerm) {
+    fn begin_outage(&mut self, figure: Figure, since: Duration, failed_term: LeaderTerm) {
         self.outages.retain(|outage| outage.figure != figure);
         self.outages.push(Outage {
             figure,
             since,
             failed_term,
-            leads_after: None,
+            takeover_revision: None,
         });
     }
 
     /// Records an acknowledged write, which may end outages.
     pub(crate) fn on_acknowledged(&mut self, now: Duration, revision: Revision) {
-        self.acknowledged.insert(revision, now);
+        self.acknowledged_at.insert(revision, now);
         let figures = &mut self.figures;
         self.outages.retain(|outage| {
-            let is_served = outage.leads_after.is_some_and(|after| revision > after);
+            let is_served = outage.takeover_revision.is_some_and(|after| revision > after);
             if is_served {
-                figures.time(outage.figure, now.saturating_sub(outage.since));
+                figures.add_time(outage.figure, now.saturating_sub(outage.since));
             }
             !is_served
         });
@@ -138,16 +141,16 @@ impl Meter {
     pub(crate) fn observe(
         &mut self,
         now: Duration,
-        seen: &[Seen<'_>],
+        states: &[ProcessState<'_>],
         alive: &BTreeSet<PeerId>,
         voters_wanted: usize,
     ) {
-        let Some((soft_state, revision)) = leader(seen) else {
+        let Some((soft_state, revision)) = leader(states) else {
             return;
         };
         for outage in &mut self.outages {
-            if term(soft_state) > outage.failed_term {
-                outage.leads_after.get_or_insert(revision);
+            if epoch_and_term(soft_state) > outage.failed_term {
+                outage.takeover_revision.get_or_insert(revision);
             }
         }
         let configuration = &soft_state.configuration;
@@ -159,23 +162,23 @@ impl Meter {
             return;
         };
         self.degraded_since = None;
-        let starts = voters.iter().filter_map(|id| self.started.get(id));
+        let starts = voters.iter().filter_map(|id| self.started_at.get(id));
         let last_start = starts.copied().fold(since, Duration::max);
         let took = |from: Duration| now.saturating_sub(from);
-        self.figures.time(Figure::FullRedundancy, took(since));
-        self.figures.time(Figure::Replacement, took(last_start));
+        self.figures.add_time(Figure::FullRedundancy, took(since));
+        self.figures.add_time(Figure::Replacement, took(last_start));
     }
 
-    /// Adds the recovery point and the number of lost writes, if there was a disaster.
-    pub(crate) fn on_loss(&mut self, lost: &[Revision]) {
+    /// Adds the figures [`Figure::RecoveryPoint`] and [`Figure::LostWrites`], if there was a disaster.
+    pub(crate) fn on_lost_writes(&mut self, lost: &[Revision]) {
         let Some(disaster_at) = self.disaster_at else {
             return;
         };
-        let acknowledged = lost.iter().filter_map(|lost| self.acknowledged.get(lost));
-        let oldest = acknowledged.min().copied().unwrap_or(disaster_at);
+        let acknowledged_at = lost.iter().filter_map(|revision| self.acknowledged_at.get(revision));
+        let oldest = acknowledged_at.min().copied().unwrap_or(disaster_at);
         let age = disaster_at.saturating_sub(oldest);
-        self.figures.time(Figure::RecoveryPoint, age);
-        self.figures.count(Figure::LostWrites, lost.len());
+        self.figures.add_time(Figure::RecoveryPoint, age);
+        self.figures.add_count(Figure::LostWrites, lost.len());
     }
 }
 
@@ -210,7 +213,7 @@ mod tests {
         Duration::from_millis(millis)
     }
 
-    fn measured(meter: &Meter) -> Vec<(Figure, u64)> {
+    fn maxima(meter: &Meter) -> Vec<(Figure, u64)> {
         let all = meter.figures().distributions();
         all.map(|(figure, distribution)| (figure, distribution.max))
             .collect()
@@ -229,10 +232,10 @@ mod tests {
         let new = soft_state(2, 4, true, &[1, 2, 3]);
         meter.observe(at(1_600), &[(&new, 10)], &alive(&[2, 3]), 3);
         meter.on_acknowledged(at(1_610), 10);
-        assert_eq!(measured(&meter), [], "the old leader committed this write");
+        assert_eq!(maxima(&meter), [], "the old leader committed this write");
         meter.on_acknowledged(at(1_640), 11);
         meter.on_acknowledged(at(1_700), 12);
-        assert_eq!(measured(&meter), [(Figure::Failover, 640)]);
+        assert_eq!(maxima(&meter), [(Figure::Failover, 640)]);
     }
 
     #[test]
@@ -242,16 +245,16 @@ mod tests {
         meter.on_death(at(1_000), PeerId(3), &[(&leader, 9)]);
         meter.on_start(at(5_000), PeerId(4));
         meter.observe(at(5_100), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
-        assert_eq!(measured(&meter), []);
+        assert_eq!(maxima(&meter), []);
         let leader = soft_state(1, 3, true, &[1, 2, 4]);
         meter.observe(at(5_300), &[(&leader, 9)], &alive(&[1, 2, 4]), 3);
-        let wanted = [(Figure::FullRedundancy, 4_300), (Figure::Replacement, 300)];
-        assert_eq!(measured(&meter), wanted);
-        assert!(!meter.is_waiting());
+        let expected = [(Figure::FullRedundancy, 4_300), (Figure::Replacement, 300)];
+        assert_eq!(maxima(&meter), expected);
+        assert!(!meter.is_measuring());
     }
 
     #[test]
-    fn a_recovery_ends_in_the_next_epoch_and_its_losses_have_an_age() {
+    fn a_recovery_ends_in_the_next_epoch_and_lost_writes_are_measured() {
         let mut meter = Meter::default();
         let before = soft_state(1, 3, true, &[1, 2, 3]);
         meter.on_acknowledged(at(900), 8);
@@ -263,19 +266,19 @@ mod tests {
         meter.observe(at(2_100), &[(&after, 9)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_150), 10);
         assert_eq!(
-            measured(&meter),
+            maxima(&meter),
             [],
             "a write in the same epoch ends no recovery"
         );
         after.cluster.epoch = 1;
         meter.observe(at(2_200), &[(&after, 1 << 40)], &alive(&[1]), 3);
         meter.on_acknowledged(at(2_250), (1 << 40) + 1);
-        meter.on_loss(&[9]);
-        let wanted = [
+        meter.on_lost_writes(&[9]);
+        let expected = [
             (Figure::RecoveryTime, 250),
             (Figure::RecoveryPoint, 50),
             (Figure::LostWrites, 1),
         ];
-        assert_eq!(measured(&meter), wanted);
+        assert_eq!(maxima(&meter), expected);
     }
 }

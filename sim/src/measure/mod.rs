@@ -1,4 +1,5 @@
-//! What a run measures and prints: recovery times, the summary of a batch, coverage counters and the trace.
+//! This module has everything that a run measures and prints: recovery times, the summary of a batch, coverage counters
+//! and the trace.
 
 pub mod coverage;
 pub mod figures;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
     /// The first seed.
-    pub first: u64,
+    pub first_seed: u64,
     /// Number of seeds, counted from the first.
     pub seeds: u64,
     /// Number of runs that passed.
@@ -25,14 +25,14 @@ pub struct Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let last = self.first.saturating_add(self.seeds).saturating_sub(1);
+        let last_seed = self.first_seed.saturating_add(self.seeds).saturating_sub(1);
         let simulated = self.simulated.as_secs_f64();
         write!(
             f,
-            "{} passed, {} failed; seeds {} to {last}, {:.2} simulated hours, {:.0} simulated seconds a second",
+            "{} passed, {} failed; seeds {} to {last_seed}, {:.2} simulated hours, {:.0} simulated seconds a second",
             self.passed,
             self.failed,
-            self.first,
+            self.first_seed,
             simulated / 3_600.0,
             simulated / self.took.as_secs_f64().max(1e-9),
         )
@@ -42,9 +42,9 @@ impl fmt::Display for Summary {
 /// Real time, to show how fast runs are.
 #[expect(
     clippy::disallowed_methods,
-    reason = "how long runs took is told to a human, never to a run"
+    reason = "real time is only printed; no run depends on it"
 )]
-pub fn wall() -> Instant {
+pub fn wall_clock_now() -> Instant {
     Instant::now()
 }
 
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn the_summary_names_seeds_and_results() {
         let summary = Summary {
-            first: 301,
+            first_seed: 301,
             seeds: 50,
             passed: 49,
             failed: 1,

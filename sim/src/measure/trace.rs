@@ -21,10 +21,10 @@ use tracing_subscriber::registry::LookupSpan;
 
 /// The lines of one run; `None` if it is not recorded.
 #[derive(Clone, Debug, Default)]
-pub struct Trace(Option<Arc<Mutex<Lines>>>);
+pub struct Trace(Option<Arc<Mutex<Recording>>>);
 
 #[derive(Debug, Default)]
-struct Lines {
+struct Recording {
     lines: Vec<String>,
     /// The columns of each host after its name: role, term, commit and applied index.
     columns: BTreeMap<String, String>,
@@ -34,7 +34,8 @@ struct Lines {
 const NO_COLUMNS: &str = "-            -       -/-     ";
 
 impl Trace {
-    /// Runs `f` and records every event of the program under test at or above `level`.
+    /// Runs `f` and records every event of the program under test at or above `level`. Returns the result of `f` and
+    /// the lines.
     pub fn record<T>(level: Level, f: impl FnOnce(&Trace) -> T) -> (T, Vec<String>) {
         let trace = Trace(Some(Arc::default()));
         let layer = Recorder {
@@ -43,7 +44,7 @@ impl Trace {
         };
         let subscriber = tracing_subscriber::registry().with(layer);
         let result = tracing::subscriber::with_default(subscriber, || f(&trace));
-        let lines = trace.with(|lines| std::mem::take(&mut lines.lines));
+        let lines = trace.with_recording(|recording| std::mem::take(&mut recording.lines));
         (result, lines.unwrap_or_default())
     }
 
@@ -62,16 +63,18 @@ impl Trace {
         self.push(turmoil::sim_elapsed().unwrap_or_default(), "world", message);
     }
 
-    /// Like [`Trace::note`], but with a given time. The driver needs this, because it runs outside of simulated time.
+    /// Like [`Trace::note`], but with a given time. The driver (`run/driver.rs`) needs this, because it runs outside of
+    /// simulated time.
     pub fn note_at(&self, at: Duration, message: &str) {
         self.push(at, "world", message);
     }
 
-    /// Sets a host's columns from its Raft state; `None` if it has no replica.
+    /// Sets a host's columns from its Raft state and its (commit index, applied index). Pass `None` if the host has no
+    /// replica.
     pub fn set_columns(&self, host: &str, soft_state: Option<(&SoftState, (u64, u64))>) {
-        self.with(|lines| {
+        self.with_recording(|recording| {
             let Some((soft_state, (commit, applied))) = soft_state else {
-                lines.columns.remove(host);
+                recording.columns.remove(host);
                 return;
             };
             let role = match soft_state.role {
@@ -84,23 +87,23 @@ impl Trace {
                 Role::Follower => "voter",
             };
             let columns = format!("{role:<9} {:>4} {commit:>7}/{applied:<6}", soft_state.term);
-            lines.columns.insert(host.to_owned(), columns);
+            recording.columns.insert(host.to_owned(), columns);
         });
     }
 
     fn push(&self, at: Duration, host: &str, text: &str) {
-        self.with(|lines| {
-            let columns = lines.columns.get(host).map_or(NO_COLUMNS, String::as_str);
+        self.with_recording(|recording| {
+            let columns = recording.columns.get(host).map_or(NO_COLUMNS, String::as_str);
             let line = format!("{:>10.3} {host:<6} {columns} {text}", at.as_secs_f64());
-            lines.lines.push(line);
+            recording.lines.push(line);
         });
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut Lines) -> T) -> Option<T> {
+    fn with_recording<T>(&self, f: impl FnOnce(&mut Recording) -> T) -> Option<T> {
         // A poisoned lock means that a panic is already being reported; the lines so far are still useful.
-        let lines = self.0.as_ref()?.lock();
+        let guard = self.0.as_ref()?.lock();
         Some(f(
-            &mut lines.unwrap_or_else(std::sync::PoisonError::into_inner)
+            &mut guard.unwrap_or_else(std::sync::PoisonError::into_inner)
         ))
     }
 }
@@ -120,14 +123,15 @@ impl Recorder {
     }
 }
 
-/// A host's name, stored in the span that turmoil enters around the host's turn.
+/// A host's name, stored in the span that turmoil enters while it runs the host.
 struct HostName(String);
 
 impl<S> Layer<S> for Recorder
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    // Disabled events are not even formatted: turmoil, tokio and hyper log far more than the program under test.
+    // Other crates' events are disabled here, so that they are never formatted. This saves time, because turmoil, tokio
+    // and hyper log far more than the program under test.
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         if self.should_record(metadata) {
             Interest::always()
@@ -141,7 +145,7 @@ where
     }
 
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let mut name = Text(String::new());
+        let mut name = FieldFormatter(String::new());
         attributes.record(&mut name);
         let span = context.span(id).expect("a span that was just made exists");
         span.extensions_mut().insert(HostName(
@@ -161,16 +165,17 @@ where
             }
         }
         let level = metadata.level();
-        let mut text = Text(format!("{level} {}", metadata.target()));
+        let mut text = FieldFormatter(format!("{level} {}", metadata.target()));
         event.record(&mut text);
         let at = turmoil::sim_elapsed().unwrap_or_default();
         self.trace.push(at, &host, &text.0);
     }
 }
 
-struct Text(String);
+/// Appends the fields of an event or span to a string.
+struct FieldFormatter(String);
 
-impl Visit for Text {
+impl Visit for FieldFormatter {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         let written = if field.name() == "message" {
             write!(self.0, " {value:?}")

@@ -35,13 +35,15 @@ pub(super) const TARGETED_MUTANTS: &[(&str, &str)] = &[
 /// Properties that find no mutant alone, each with the reason why that is acceptable.
 pub(super) const EXEMPT_PROPERTIES: &[(&str, &str)] = &[];
 
-/// After how many seeds each property found a mutant.
-pub(super) type Found = BTreeMap<String, u64>;
+/// For one mutant: the number of seeds after which each property's checker found the mutant.
+pub(super) type SeedsByProperty = BTreeMap<String, u64>;
 
 /// What each property found, over all mutants.
 #[derive(Debug, Default)]
 pub(super) struct FindingsByProperty {
+    /// The mutants that each property found, each with the number of seeds that were needed.
     by_property: BTreeMap<String, Vec<(&'static str, u64)>>,
+    /// A message for each targeted mutant that its property did not find.
     missed: Vec<String>,
 }
 
@@ -53,8 +55,9 @@ pub(super) fn targeted_properties(mutant: &str) -> impl Iterator<Item = &'static
     pairs.map(|(property, _)| *property)
 }
 
-/// Parses the probe's output; `None` if the probe died.
-pub(super) fn parse_probe_output(output: &str) -> Option<Found> {
+/// Parses the output of the probe, which is the program that runs seeds with a mutant (`probe.rs`). Returns `None` if
+/// the probe died.
+pub(super) fn parse_probe_output(output: &str) -> Option<SeedsByProperty> {
     let lines = output.trim().strip_suffix("ended")?.lines();
     let lines = lines.filter(|line| !line.is_empty());
     lines
@@ -66,24 +69,24 @@ pub(super) fn parse_probe_output(output: &str) -> Option<Found> {
 }
 
 /// Formats the results for a cell of the table.
-pub(super) fn format_cell(found: &Found) -> String {
-    let mut found: Vec<_> = found.iter().collect();
-    found.sort_by_key(|(_, seed)| **seed);
-    let words = found
+pub(super) fn format_cell(findings: &SeedsByProperty) -> String {
+    let mut findings: Vec<_> = findings.iter().collect();
+    findings.sort_by_key(|(_, seed)| **seed);
+    let entries = findings
         .iter()
         .map(|(property, seed)| format!("{property} {seed}"));
-    words.collect::<Vec<_>>().join(", ")
+    entries.collect::<Vec<_>>().join(", ")
 }
 
 impl FindingsByProperty {
     /// Adds the results of one mutant.
-    pub(super) fn add(&mut self, mutant: &'static str, found: &Found) {
-        for (property, seed) in found {
+    pub(super) fn add(&mut self, mutant: &'static str, findings: &SeedsByProperty) {
+        for (property, seed) in findings {
             let mutants = self.by_property.entry(property.clone()).or_default();
             mutants.push((mutant, *seed));
         }
         for property in
-            targeted_properties(mutant).filter(|property| !found.contains_key(*property))
+            targeted_properties(mutant).filter(|property| !findings.contains_key(*property))
         {
             self.missed.push(format!(
                 "{property} did not find {mutant}, which was made for it"
@@ -98,15 +101,15 @@ impl FindingsByProperty {
             "|---|---|---|".to_owned(),
         ];
         for property in PROPERTIES {
-            let found = self
+            let findings = self
                 .by_property
                 .get(property)
                 .map_or(&[][..], Vec::as_slice);
-            let words = found
+            let entries = findings
                 .iter()
                 .map(|(mutant, seed)| format!("{mutant} {seed}"));
-            let words = words.collect::<Vec<_>>().join(", ");
-            lines.push(format!("| {property} | {} | {words} |", found.len()));
+            let entries = entries.collect::<Vec<_>>().join(", ");
+            lines.push(format!("| {property} | {} | {entries} |", findings.len()));
         }
         lines
     }
@@ -117,11 +120,11 @@ impl FindingsByProperty {
         let is_exempt =
             |property: &str| EXEMPT_PROPERTIES.iter().any(|(name, _)| *name == property);
         for property in PROPERTIES {
-            let found = self.by_property.contains_key(property);
-            if has_run_all && !found && !is_exempt(property) {
+            let has_found_any = self.by_property.contains_key(property);
+            if has_run_all && !has_found_any && !is_exempt(property) {
                 failures.push(format!("{property} finds no mutant alone"));
             }
-            if found && is_exempt(property) {
+            if has_found_any && is_exempt(property) {
                 failures.push(format!("{property} finds mutants and is said to find none"));
             }
         }
@@ -138,7 +141,7 @@ mod tests {
     fn every_property_has_a_mutant_or_a_reason() {
         for (property, mutant) in TARGETED_MUTANTS {
             assert!(PROPERTIES.contains(property), "{property}");
-            assert!(all().any(|known| known.name == *mutant), "{mutant}");
+            assert!(all().any(|existing| existing.name == *mutant), "{mutant}");
         }
         for property in PROPERTIES {
             let is_listed = TARGETED_MUTANTS
@@ -151,20 +154,20 @@ mod tests {
 
     #[test]
     fn a_property_that_finds_nothing_is_reported() {
-        let found =
+        let findings =
             parse_probe_output("votes 3\nelection_safety 7\nended\n").expect("the output is valid");
-        assert_eq!(format_cell(&found), "votes 3, election_safety 7");
+        assert_eq!(format_cell(&findings), "votes 3, election_safety 7");
         assert_eq!(parse_probe_output("votes 3\n"), None, "the probe died");
-        let mut alone = FindingsByProperty::default();
-        alone.add("double_vote", &found);
-        assert!(alone.failures(false).is_empty());
-        let failures = alone.failures(true);
+        let mut all_findings = FindingsByProperty::default();
+        all_findings.add("double_vote", &findings);
+        assert!(all_findings.failures(false).is_empty());
+        let failures = all_findings.failures(true);
         assert_eq!(
             failures.len(),
             PROPERTIES.len() - 2 - EXEMPT_PROPERTIES.len()
         );
-        alone.add("no_pre_vote", &found);
+        all_findings.add("no_pre_vote", &findings);
         let expected = "pre_votes did not find no_pre_vote, which was made for it";
-        assert_eq!(alone.failures(false), [expected]);
+        assert_eq!(all_findings.failures(false), [expected]);
     }
 }

@@ -1,9 +1,9 @@
 //! Mutation tests. A mutant is a known bug that is put into the consensus core or the store, one at a time. The core
 //! tier (`sim core`) must find each mutant within that mutant's `budget` of seeds.
 //!
-//! A mutant replaces a few exact texts, so product code needs no switches. The replacements are made in a copy of the
-//! sources in `target/mutants`, a small crate that builds in seconds. A normal test checks that every text still occurs
-//! exactly once.
+//! A mutant replaces a few exact texts, so the product needs no switches that turn bugs on. The replacements are made
+//! in a copy of the sources in `target/mutants`, a small crate that builds in seconds. A normal test checks that every
+//! text still occurs exactly once.
 
 mod alone;
 mod raft;
@@ -20,8 +20,8 @@ pub type Patch = (&'static str, &'static str, &'static str);
 pub struct Mutant {
     /// Its name.
     pub name: &'static str,
-    /// What is wrong.
-    pub about: &'static str,
+    /// A description of the bug.
+    pub description: &'static str,
     /// One of the seeds from 1 to this number must find the bug.
     pub budget: u64,
     /// The replacements that make the bug.
@@ -37,15 +37,16 @@ impl Mutant {
     /// Applies the mutant's replacements to a file; fails if a text does not occur exactly once.
     pub fn patched(&self, file: &str, text: &str) -> Result<String, String> {
         let mut text = text.to_owned();
-        for (_, find, replace) in self.patches.iter().filter(|patch| patch.0 == file) {
-            let found = text.matches(find).count();
-            if found != 1 {
+        let patches = self.patches.iter().filter(|(path, ..)| *path == file);
+        for (_, old_text, new_text) in patches {
+            let match_count = text.matches(old_text).count();
+            if match_count != 1 {
                 let name = self.name;
                 return Err(format!(
-                    "{name}: {file} has this {found} times, not once:\n{find}"
+                    "{name}: {file} has this {match_count} times, not once:\n{old_text}"
                 ));
             }
-            text = text.replacen(find, replace, 1);
+            text = text.replacen(old_text, new_text, 1);
         }
         Ok(text)
     }

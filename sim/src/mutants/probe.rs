@@ -1,8 +1,13 @@
-//! The program that is built for each mutant. It runs seeds of the core tier until one fails, and prints that seed.
-//! With `--alone` it turns off the assertions of core and store, continues each run after violations, and prints for
-//! each property the first seed that violated it.
+//! The probe: the program that is built for each mutant. It runs seeds of the core tier (`sim core`). Its first
+//! argument is the budget, which is the maximum number of seeds. There are three modes:
 //!
-//! It is built only in `target/mutants`, with copies of the modules that it needs. `run.rs` parses its output.
+//! - Without further arguments, it prints the first seed that fails.
+//! - With `--only PROPERTY`, it prints the first seed that violates this property.
+//! - With `--alone SEEDS_MIN PROPERTY...`, it prints for each property the first seed that violates the property.
+//!
+//! The last two modes turn off the assertions of core and store, and continue each run after a violation.
+//!
+//! The probe is built only in `target/mutants`, with copies of the modules that it needs. `run.rs` parses its output.
 
 #![allow(dead_code, unused)]
 
@@ -14,18 +19,18 @@ use std::sync::atomic::Ordering;
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let mut number = || arguments.next().and_then(|budget| budget.parse().ok());
-    let budget: u64 = number().expect("run.rs passes a budget");
+    let mut next_number = || arguments.next().and_then(|text| text.parse().ok());
+    let budget: u64 = next_number().expect("run.rs passes a budget");
     match arguments.next().as_deref() {
         None => find_first_failure(budget),
         Some("--only") => {
             let property = arguments.next().expect("run.rs passes a property");
-            find_with_property(budget, &property);
+            find_first_violation_of(budget, &property);
         }
         Some("--alone") => {
-            let seeds_min = arguments.next().and_then(|seeds_min| seeds_min.parse().ok());
-            let targeted: Vec<String> = arguments.collect();
-            find_per_property(budget, seeds_min.expect("run.rs passes the minimum number of seeds"), &targeted);
+            let seeds_min = arguments.next().and_then(|text| text.parse().ok());
+            let targeted_properties: Vec<String> = arguments.collect();
+            find_first_violation_per_property(budget, seeds_min.expect("run.rs passes the minimum number of seeds"), &targeted_properties);
         }
         Some(other) => panic!("unknown argument {other}"),
     }
@@ -43,11 +48,11 @@ fn find_first_failure(budget: u64) {
     println!("held");
 }
 
-fn find_with_property(budget: u64, property: &str) {
+fn find_first_violation_of(budget: u64, property: &str) {
     kagero::ASSERTING.store(false, Ordering::Relaxed);
     for seed in 1..=budget {
-        let broken = core::play_to_end(seed);
-        if let Some(violation) = broken.iter().find(|broken| broken.property == property) {
+        let violations = core::play_to_end(seed);
+        if let Some(violation) = violations.iter().find(|violation| violation.property == property) {
             let text = violation.text.replace('\n', " ");
             println!("caught {seed} {property} {text}");
             return;
@@ -56,20 +61,20 @@ fn find_with_property(budget: u64, property: &str) {
     println!("held");
 }
 
-/// Runs at least `seeds_min` seeds, and continues up to `budget` until all properties in `targeted` have found the
-/// mutant.
-fn find_per_property(budget: u64, seeds_min: u64, targeted: &[String]) {
+/// Runs at least `seeds_min` seeds, and continues up to `budget` until each of the `targeted_properties` has been
+/// violated.
+fn find_first_violation_per_property(budget: u64, seeds_min: u64, targeted_properties: &[String]) {
     kagero::ASSERTING.store(false, Ordering::Relaxed);
-    let mut found = BTreeMap::new();
+    let mut first_seeds = BTreeMap::new();
     for seed in 1..=budget {
         for violation in core::play_to_end(seed) {
-            found.entry(violation.property).or_insert(seed);
+            first_seeds.entry(violation.property).or_insert(seed);
         }
-        if seed >= seeds_min && targeted.iter().all(|targeted| found.contains_key(targeted.as_str())) {
+        if seed >= seeds_min && targeted_properties.iter().all(|property| first_seeds.contains_key(property.as_str())) {
             break;
         }
     }
-    for (property, seed) in found {
+    for (property, seed) in first_seeds {
         println!("{property} {seed}");
     }
     println!("ended");

@@ -1,5 +1,4 @@
-//! Known bugs of the consensus core. Each has a line that says what is wrong; `sim mutants` shows which checker finds
-//! it.
+//! Mutants of the consensus core: bugs that are put in on purpose. `sim mutants` shows which checker finds each bug.
 
 use super::{Mutant, Patch};
 
@@ -16,17 +15,18 @@ const MEMBERSHIP_PLAN: &str = "src/raft/membership_plan.rs";
 const TRANSFER: &str = "src/raft/transfer.rs";
 const FAULTS: &str = "sim/src/core/faults.rs";
 
+/// Creates a mutant. One of the first `budget` seeds must find it. Each patch is a file, an old text and a new text.
 const fn mutant(
     name: &'static str,
-    about: &'static str,
+    description: &'static str,
     budget: u64,
-    patch: &'static [Patch],
+    patches: &'static [Patch],
 ) -> Mutant {
     Mutant {
         name,
-        about,
+        description,
         budget,
-        patches: patch,
+        patches,
     }
 }
 
@@ -34,7 +34,7 @@ const fn mutant(
 pub const MUTANTS: &[Mutant] = &[
     mutant(
         "double_vote",
-        "votes for everybody who asks in a term",
+        "a peer votes for several candidates in one term",
         200,
         &[(
             ELECTION,
@@ -44,7 +44,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "votes_for_shorter_log",
-        "a vote does not ask for an up-to-date log",
+        "a peer votes for a candidate whose log is not up to date",
         500,
         &[(
             ELECTION,
@@ -54,7 +54,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "forgets_vote",
-        "stepping down within a term forgets the vote",
+        "a peer that steps down within a term forgets its vote",
         5_000,
         &[(
             NODE,
@@ -64,7 +64,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "no_pre_vote",
-        "stands for election without asking first",
+        "a peer starts an election without a pre-vote",
         50,
         &[(
             NODE,
@@ -74,7 +74,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "no_check_quorum",
-        "a leader that hears nobody leads on",
+        "a leader that hears from no quorum does not step down",
         500,
         &[(
             ELECTION,
@@ -84,13 +84,13 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "half_is_a_majority",
-        "two of four decide",
+        "two of four voters count as a majority",
         500,
         &[(QUORUM, "    voters / 2 + 1", "    voters.div_ceil(2)")],
     ),
     mutant(
         "joint_half_votes",
-        "an election in a joint configuration asks the new half only",
+        "in a joint configuration, an election needs only a majority of the new voters",
         5_000,
         &[(
             QUORUM,
@@ -100,7 +100,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "joint_half_commits",
-        "a joint configuration commits by its new half only",
+        "in a joint configuration, a commit needs only a majority of the new voters",
         2_000,
         &[(
             QUORUM,
@@ -110,7 +110,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "learners_count",
-        "learners' acknowledgements count",
+        "learners' acknowledgements count towards a commit",
         1_000,
         &[(
             QUORUM,
@@ -120,7 +120,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "no_own_term_rule",
-        "commits an earlier term's entry by counting copies",
+        "a leader commits an entry of an earlier term by counting its copies",
         2_000,
         &[(
             REPLICATION,
@@ -130,7 +130,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "commits_beyond_matched",
-        "a follower commits what it was not shown to agree",
+        "a follower commits entries that may differ from the leader's",
         5_000,
         &[(
             REPLICATION,
@@ -140,7 +140,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "told_beyond_acknowledged",
-        "a leader calls committed what a follower was sent, not what it has",
+        "a leader tells a follower to commit entries that the follower has not acknowledged",
         500,
         &[(
             REPLICATION,
@@ -150,7 +150,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "counts_sent_as_held",
-        "what was sent counts as acknowledged",
+        "a leader counts sent entries as acknowledged",
         100,
         &[(
             PROGRESS,
@@ -160,7 +160,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "accepts_conflicting_prev",
-        "an append's predecessor need only exist",
+        "a follower does not check the term of the entry before an append",
         5_000,
         &[(
             REPLICATION,
@@ -170,7 +170,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "old_append_shortens_log",
-        "an append that came late cuts off what came after it",
+        "a delayed append removes newer entries from the log",
         500,
         &[(
             LOG,
@@ -180,7 +180,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "replaces_committed",
-        "a peer with any log may lead, and its followers give up what is committed",
+        "a peer with any log may lead, and its followers replace committed entries",
         1_000,
         &[
             (
@@ -197,7 +197,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "stale_term_accepted",
-        "messages of earlier terms are heeded",
+        "messages of earlier terms are accepted",
         200,
         &[(
             NODE,
@@ -207,7 +207,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "later_term_ignored",
-        "a later term is not taken over",
+        "a peer does not adopt the later term of a message",
         200,
         &[(
             NODE,
@@ -217,7 +217,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "applies_out_of_order",
-        "entries are handed out backwards",
+        "committed entries are applied in reverse order",
         50,
         &[(
             LOG,
@@ -227,7 +227,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "skips_an_entry",
-        "the first of three or more is not handed out",
+        "if three or more entries are committed at once, the first is not applied",
         200,
         &[(
             LOG,
@@ -237,7 +237,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "acknowledges_before_commit",
-        "entries are handed out as soon as they are in the log",
+        "entries are applied before they are committed",
         50,
         &[
             (
@@ -250,7 +250,7 @@ pub const MUTANTS: &[Mutant] = &[
                 "        self.applied = self.commit;\n",
                 "        self.applied = self.last();\n",
             ),
-            // A checker must find the bug by its effect, not by an overflow in this sum.
+            // Without this patch the subtraction would overflow and panic before a checker finds the bug.
             (
                 LOG,
                 "            self.committed_bytes -= entry_bytes(&entry);",
@@ -260,7 +260,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "leader_gives_up_its_end",
-        "a leader drops what is last in its log when much is not committed",
+        "a leader drops the end of its log when many entries are uncommitted",
         500,
         &[
             (
@@ -277,7 +277,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "uncommitted_uncapped",
-        "a leader takes proposals without end",
+        "a leader ignores the limit on uncommitted bytes",
         1_000,
         &[(
             REPLICATION,
@@ -287,7 +287,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "window_without_end",
-        "appends in flight are not counted",
+        "a leader ignores the limits on appends in flight",
         1_000,
         &[
             (
@@ -304,7 +304,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "log_never_compacted",
-        "what was applied stays in the log",
+        "applied entries stay in the log forever",
         200,
         &[(
             LOG,
@@ -314,7 +314,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "laggard_holds_the_log",
-        "a leader keeps everything for a member that lags",
+        "a leader keeps all entries that a lagging member needs, without a limit",
         5_000,
         &[(
             NODE,
@@ -324,7 +324,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "lost_append_not_resent",
-        "what a follower says it lacks is not sent again",
+        "a leader does not resend entries that a follower reports as missing",
         500,
         &[(
             PROGRESS,
@@ -334,7 +334,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "messages_postpone_ticks",
-        "a peer that hears messages never looks at its clock",
+        "each incoming message postpones a peer's next tick",
         1_000,
         &[(
             NODE,
@@ -354,13 +354,13 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "reads_before_own_term",
-        "a new leader answers before it knows what is committed",
+        "a new leader answers reads before it has committed an entry of its term",
         5_000,
         &[(READ, " || commit < leadership.first_index\n", "\n")],
     ),
     mutant(
         "read_joins_round",
-        "a read joins the round that began before it",
+        "a read is confirmed by a heartbeat round that began before the read",
         1_000,
         &[(
             READ,
@@ -370,7 +370,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "late_read_answer",
-        "an answer to an earlier batch answers a later one",
+        "the answer to an earlier batch of forwarded reads is used for a later batch",
         5_000,
         &[(
             READ,
@@ -380,7 +380,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "lost_read_not_asked_again",
-        "a forwarded read whose answer was lost waits for ever",
+        "a forwarded read whose answer was lost waits forever",
         1_000,
         &[(NODE, "        self.retry_forwarded_reads();\n", "")],
     ),
@@ -403,7 +403,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "chunk_offset_unchecked",
-        "pieces of a snapshot are put together as they come",
+        "snapshot chunks are appended without a check of their offsets",
         500,
         &[(
             SNAPSHOT,
@@ -413,7 +413,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "lost_chunk_not_resent",
-        "a lost piece of a snapshot is waited for, for ever",
+        "a lost snapshot chunk is never sent again",
         1_000,
         &[(
             SNAPSHOT,
@@ -423,7 +423,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "snapshot_without_configuration",
-        "a restored peer keeps the configuration it had",
+        "a peer that installs a snapshot keeps its old configuration",
         500,
         &[(
             LOG,
@@ -433,7 +433,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "two_changes_in_flight",
-        "a change begins before the last one is committed",
+        "a membership change begins before the previous change is committed",
         500,
         &[(
             MEMBERSHIP,
@@ -443,7 +443,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "change_before_own_term",
-        "a change begins before an entry of the leader's term is committed",
+        "a membership change begins before an entry of the leader's term is committed",
         5_000,
         &[(
             MEMBERSHIP,
@@ -463,7 +463,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "no_joint_consensus",
-        "voters change at once",
+        "the voters change in one step, without a joint configuration",
         1_000,
         &[(
             MEMBERSHIP,
@@ -473,7 +473,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "removed_leader_stays",
-        "a leader that was voted out leads on",
+        "a leader that is no longer a voter does not step down",
         2_000,
         &[(
             MEMBERSHIP,
@@ -493,7 +493,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "caught_up_at_once",
-        "one quick round counts as caught up",
+        "a member counts as caught up without having kept up for some time",
         2_000,
         &[(
             PROGRESS,
@@ -503,7 +503,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "epoch_unchecked",
-        "messages of another epoch are heeded",
+        "messages of another epoch are accepted",
         500,
         &[(
             NODE,
@@ -513,7 +513,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "cluster_unchecked",
-        "messages of another cluster are heeded",
+        "messages of another cluster are accepted",
         500,
         &[(
             NODE,
@@ -523,7 +523,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "recipient_unchecked",
-        "messages for another incarnation are heeded",
+        "messages for another incarnation are accepted",
         500,
         &[(
             NODE,
@@ -533,7 +533,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "id_reused",
-        "a crashed peer comes back empty under its id (its caller's rule: the simulator is patched)",
+        "a crashed peer returns empty with its old id (a bug in Raft's caller, the simulator)",
         500,
         &[(
             FAULTS,
@@ -553,7 +553,7 @@ pub const MUTANTS: &[Mutant] = &[
     ),
     mutant(
         "transfer_never_given_up",
-        "a transfer to a peer that is silent never ends",
+        "a leadership transfer to a silent peer never times out",
         10_000,
         &[(
             TRANSFER,

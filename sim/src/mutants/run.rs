@@ -1,7 +1,9 @@
-//! `sim mutants`: builds each mutant, runs its seeds, and prints which checker found it, and what each property finds
-//! alone.
+//! `sim mutants`: builds the probe (`probe.rs`, a small program that runs seeds) with each mutant, and runs it. Prints
+//! which property's checker found the mutant first, and which mutants each checker finds alone. "Alone" means without
+//! help from assertions or other checkers.
 //!
-//! It uses the machine's cargo and the crates that are already downloaded, and writes only to `target/mutants`.
+//! The command uses the machine's cargo and the crates that are already downloaded, and writes only to
+//! `target/mutants`.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -14,7 +16,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 
 use super::alone::{
-    EXEMPT_PROPERTIES, FindingsByProperty, Found, format_cell, parse_probe_output,
+    EXEMPT_PROPERTIES, FindingsByProperty, SeedsByProperty, format_cell, parse_probe_output,
     targeted_properties,
 };
 use super::{Mutant, all};
@@ -24,15 +26,16 @@ use crate::core::checkers::PROPERTIES;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Directories that are copied: the code to be changed, and the tests that find the bugs.
 const COPIED_DIRECTORIES: [&str; 3] = ["src/raft", "src/store", "sim/src/core"];
+// The three files that turn the copied directories into a crate.
 const MANIFEST: &str = include_str!("Cargo.toml.in");
 const PROBE: &str = include_str!("probe.rs");
 const LIBRARY: &str = include_str!("library.rs.in");
 /// The unchanged code must pass this many seeds first; otherwise the results would mean nothing.
 const UNMUTATED_SEEDS: u64 = 300;
-/// Number of seeds that are played to their ends, to see what each property finds alone. More seeds follow, up to the
+/// Minimum number of seeds that are run to see which properties find a mutant alone. More seeds follow, up to the
 /// mutant's budget, if a property that must find the mutant has not found it yet.
 const ALONE_SEEDS: u64 = 30;
-/// Time limit of a probe, for mutants that loop within one step.
+/// Time limit of a probe, because a mutant may cause an endless loop.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Put known bugs into the core and the store, one at a time; the core tier must find each within its budget.
@@ -46,21 +49,26 @@ pub struct MutantsArgs {
     property: Option<String>,
 }
 
+/// The result of building and running the probe.
 enum Verdict {
+    /// A seed violated a property.
     Caught {
+        /// The number of seeds that were needed.
         seeds: u64,
-        by: String,
+        property: String,
         text: String,
     },
-    Held,
-    Broken(String),
+    /// No seed failed.
+    NotCaught,
+    /// The probe did not build, crashed or timed out.
+    ProbeFailed(String),
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "how long a mutant took is told to a human"
+    reason = "the real time is only printed; no run depends on it"
 )]
-fn wall() -> Instant {
+fn wall_clock_now() -> Instant {
     Instant::now()
 }
 
@@ -72,7 +80,7 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
     };
     let mutants: Vec<&Mutant> = all().filter(is_selected).collect();
     let build = MutantBuild::prepare()?;
-    let began = wall();
+    let all_started_at = wall_clock_now();
     build.check_unmutated()?;
     let mut out = std::io::stdout().lock();
     writeln!(out, "without a mutant {UNMUTATED_SEEDS} seeds held\n")?;
@@ -81,67 +89,68 @@ pub fn run(args: &MutantsArgs) -> Result<bool> {
         "| mutant | what is wrong | found by | after seeds | budget | each alone | s |"
     )?;
     writeln!(out, "|---|---|---|---|---|---|---|")?;
-    let (mut caught, mut findings) = (0, FindingsByProperty::default());
+    let (mut caught_count, mut findings) = (0, FindingsByProperty::default());
     for mutant in &mutants {
-        let started_at = wall();
+        let started_at = wall_clock_now();
         build.write_sources(Some(mutant))?;
         let verdict = build.build_and_probe(mutant.budget, args.property.as_deref())?;
-        caught += usize::from(matches!(verdict, Verdict::Caught { .. }));
-        let built = !matches!(verdict, Verdict::Broken(_));
-        let found = if built && args.property.is_none() {
+        caught_count += usize::from(matches!(verdict, Verdict::Caught { .. }));
+        let has_probe_run = !matches!(verdict, Verdict::ProbeFailed(_));
+        let seeds_by_property = if has_probe_run && args.property.is_none() {
             build.probe_alone(mutant)?
         } else {
-            Found::new()
+            SeedsByProperty::new()
         };
         if args.property.is_none() {
-            findings.add(mutant.name, &found);
+            findings.add(mutant.name, &seeds_by_property);
         }
-        let took = started_at.elapsed().as_secs_f64();
-        writeln!(out, "{}", row(mutant, verdict, &found, took))?;
+        let seconds = started_at.elapsed().as_secs_f64();
+        writeln!(out, "{}", format_row(mutant, verdict, &seeds_by_property, seconds))?;
     }
     build.write_sources(None)?;
-    let took = began.elapsed().as_secs_f64();
-    let count = mutants.len();
+    let seconds = all_started_at.elapsed().as_secs_f64();
+    let mutant_count = mutants.len();
     if let Some(property) = &args.property {
         writeln!(
             out,
-            "\n{property} finds {caught} of {count} alone, in {took:.0} s"
+            "\n{property} finds {caught_count} of {mutant_count} alone, in {seconds:.0} s"
         )?;
-        return Ok(caught > 0);
+        return Ok(caught_count > 0);
     }
     writeln!(out, "\n{}", findings.table().join("\n"))?;
     for (property, reason) in EXEMPT_PROPERTIES {
         writeln!(out, "{property} finds none alone: {reason}")?;
     }
-    let failures = findings.failures(args.only.is_none());
+    let ran_all_mutants = args.only.is_none();
+    let failures = findings.failures(ran_all_mutants);
     for failure in &failures {
         writeln!(out, "FAILED: {failure}")?;
     }
-    writeln!(out, "\n{caught} of {count} caught, in {took:.0} s")?;
-    Ok(caught == count && failures.is_empty())
+    writeln!(out, "\n{caught_count} of {mutant_count} caught, in {seconds:.0} s")?;
+    Ok(caught_count == mutant_count && failures.is_empty())
 }
 
 /// A mutant's line in the table.
-fn row(mutant: &Mutant, verdict: Verdict, found: &Found, took: f64) -> String {
-    let (by, seeds) = match verdict {
-        Verdict::Caught { seeds, by, .. } => (by, seeds.to_string()),
-        Verdict::Held => ("NOTHING".into(), "–".into()),
-        Verdict::Broken(text) => (format!("BROKEN: {text}"), "–".into()),
+fn format_row(mutant: &Mutant, verdict: Verdict, seeds_by_property: &SeedsByProperty, seconds: f64) -> String {
+    let (found_by, seeds) = match verdict {
+        Verdict::Caught { seeds, property, .. } => (property, seeds.to_string()),
+        Verdict::NotCaught => ("NOTHING".into(), "–".into()),
+        Verdict::ProbeFailed(text) => (format!("BROKEN: {text}"), "–".into()),
     };
     let Mutant {
         name,
-        about,
+        description,
         budget,
         ..
     } = mutant;
-    let by_property = format_cell(found);
-    format!("| {name} | {about} | {by} | {seeds} | {budget} | {by_property} | {took:.0} |")
+    let by_property = format_cell(seeds_by_property);
+    format!("| {name} | {description} | {found_by} | {seeds} | {budget} | {by_property} | {seconds:.0} |")
 }
 
 /// The small crate in which mutants are built, with its sources.
 struct MutantBuild {
     directory: PathBuf,
-    /// Path below the repository's root, and content.
+    /// The unchanged source files, as pairs of a path relative to the repository's root and the file's content.
     sources: Vec<(String, String)>,
 }
 
@@ -157,7 +166,7 @@ impl MutantBuild {
         build.write("Cargo.toml", MANIFEST)?;
         build.write("probe.rs", PROBE)?;
         build.write("src/lib.rs", LIBRARY)?;
-        // Use the shipped versions of all crates; cargo removes the entries that are not needed.
+        // Use the same versions of all crates as the product. Cargo removes the lock file's unused entries.
         let lock = build.directory.join("Cargo.lock");
         if !lock.exists() {
             fs::copy(root.join("Cargo.lock"), &lock).context("Cargo.lock")?;
@@ -179,7 +188,7 @@ impl MutantBuild {
 
     fn write(&self, relative_path: &str, text: &str) -> Result<()> {
         let path = self.directory.join(relative_path);
-        if fs::read_to_string(&path).is_ok_and(|known| known == text) {
+        if fs::read_to_string(&path).is_ok_and(|old_text| old_text == text) {
             return Ok(());
         }
         if let Some(parent) = path.parent() {
@@ -193,25 +202,25 @@ impl MutantBuild {
     fn check_unmutated(&self) -> Result<()> {
         self.write_sources(None)?;
         match self.build_and_probe(UNMUTATED_SEEDS, None)? {
-            Verdict::Held => {}
-            Verdict::Caught { seeds, by, text } => {
-                bail!("without any mutant, seed {seeds} fails: {by}: {text}")
+            Verdict::NotCaught => {}
+            Verdict::Caught { seeds, property, text } => {
+                bail!("without any mutant, seed {seeds} fails: {property}: {text}")
             }
-            Verdict::Broken(text) => bail!("without any mutant: {text}"),
+            Verdict::ProbeFailed(text) => bail!("without any mutant: {text}"),
         }
         let seeds = UNMUTATED_SEEDS.to_string();
         let output = self.run_probe(&[&seeds, "--alone", &seeds])?;
         match parse_probe_output(&output) {
-            Some(found) if found.is_empty() => Ok(()),
-            Some(found) => bail!("without any mutant: {}", format_cell(&found)),
+            Some(seeds_by_property) if seeds_by_property.is_empty() => Ok(()),
+            Some(seeds_by_property) => bail!("without any mutant: {}", format_cell(&seeds_by_property)),
             None => bail!("without any mutant the probe died: {output}"),
         }
     }
 
     /// Builds the crate and runs it: with all properties and assertions, or with one property alone.
-    fn build_and_probe(&self, budget: u64, only: Option<&str>) -> Result<Verdict> {
+    fn build_and_probe(&self, budget: u64, only_property: Option<&str>) -> Result<Verdict> {
         let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-        let built = Command::new(cargo)
+        let cargo_output = Command::new(cargo)
             .args([
                 "build",
                 "--offline",
@@ -224,13 +233,13 @@ impl MutantBuild {
             .current_dir(&self.directory)
             .output()
             .context("cannot run cargo")?;
-        if !built.status.success() {
-            let output = String::from_utf8_lossy(&built.stderr);
+        if !cargo_output.status.success() {
+            let output = String::from_utf8_lossy(&cargo_output.stderr);
             let error = output.lines().find(|line| line.starts_with("error"));
-            return Ok(Verdict::Broken(error.unwrap_or("it does not build").into()));
+            return Ok(Verdict::ProbeFailed(error.unwrap_or("it does not build").into()));
         }
         let budget = budget.to_string();
-        let output = match only {
+        let output = match only_property {
             Some(property) => self.run_probe(&[&budget, "--only", property])?,
             None => self.run_probe(&[&budget])?,
         };
@@ -238,7 +247,7 @@ impl MutantBuild {
     }
 
     /// Runs the built probe again with assertions off; returns which property finds the mutant, after how many seeds.
-    fn probe_alone(&self, mutant: &Mutant) -> Result<Found> {
+    fn probe_alone(&self, mutant: &Mutant) -> Result<SeedsByProperty> {
         let (budget, seeds_min) = (
             mutant.budget.max(ALONE_SEEDS).to_string(),
             ALONE_SEEDS.to_string(),
@@ -263,41 +272,41 @@ impl MutantBuild {
     }
 }
 
-/// The output of a process, up to its end or to the time limit, when it is killed.
+/// Reads the output of a process until it ends. Kills the process after [`PROBE_TIMEOUT`].
 fn read_output(mut child: Child) -> Result<String> {
     let mut stdout = child.stdout.take().context("the probe's output is piped")?;
     std::thread::scope(|scope| {
         let (sender, receiver) = mpsc::channel();
         scope.spawn(move || {
             let mut text = String::new();
-            let read = stdout.read_to_string(&mut text).map(|_| text);
+            let read_result = stdout.read_to_string(&mut text).map(|_| text);
             // Sending fails only if the caller has stopped waiting for this thread.
-            let _ = sender.send(read);
+            let _ = sender.send(read_result);
         });
-        let read = if let Ok(read) = receiver.recv_timeout(PROBE_TIMEOUT) {
-            read
+        let read_result = if let Ok(read_result) = receiver.recv_timeout(PROBE_TIMEOUT) {
+            read_result
         } else {
             child.kill().context("cannot end the probe")?;
             receiver.recv().context("the reader ends with the probe")?
         };
         child.wait().context("cannot wait for the probe")?;
-        read.context("cannot read the probe")
+        read_result.context("cannot read the probe")
     })
 }
 
 fn parse_verdict(output: &str) -> Verdict {
     let mut words = output.trim().splitn(4, ' ');
     match (words.next(), words.next(), words.next()) {
-        (Some("held"), None, None) => Verdict::Held,
-        (Some("caught"), Some(seeds), Some(by)) => match seeds.parse() {
+        (Some("held"), None, None) => Verdict::NotCaught,
+        (Some("caught"), Some(seeds), Some(property)) => match seeds.parse() {
             Ok(seeds) => Verdict::Caught {
                 seeds,
-                by: by.into(),
+                property: property.into(),
                 text: words.next().unwrap_or_default().into(),
             },
-            Err(_) => Verdict::Broken(output.into()),
+            Err(_) => Verdict::ProbeFailed(output.into()),
         },
-        _ => Verdict::Broken("the probe died or took too long".into()),
+        _ => Verdict::ProbeFailed("the probe died or took too long".into()),
     }
 }
 
@@ -347,7 +356,7 @@ mod tests {
                 "two mutants are named {}",
                 mutant.name
             );
-            let files: BTreeSet<&str> = mutant.patches.iter().map(|patch| patch.0).collect();
+            let files: BTreeSet<&str> = mutant.patches.iter().map(|(file, ..)| *file).collect();
             for file in files {
                 let source = sources.iter().find(|(path, _)| path == file);
                 let (_, text) = source.unwrap_or_else(|| panic!("{}: no {file}", mutant.name));
@@ -359,10 +368,10 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_repeated_text_is_refused() {
+    fn a_patch_fails_if_its_old_text_is_missing_or_repeated() {
         let mutant = Mutant {
             name: "m",
-            about: "",
+            description: "",
             budget: 1,
             patches: &[("f", "a", "b")],
         };

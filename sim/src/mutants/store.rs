@@ -1,4 +1,4 @@
-//! Known bugs of the store.
+//! Mutants of the store: bugs that are put in on purpose. Each patch is a file, an old text and a new text.
 
 use super::Mutant;
 
@@ -11,7 +11,7 @@ const VIEW: &str = "src/store/view.rs";
 pub const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "split_watch_revision",
-        about: "each change of a transaction has a revision of its own",
+        description: "each change of a transaction has a revision of its own",
         budget: 50,
         patches: &[(
             APPLY,
@@ -21,7 +21,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "compare_ignored",
-        about: "a transaction is applied whatever its comparisons say",
+        description: "a transaction is applied even if its comparisons fail",
         budget: 50,
         patches: &[(
             APPLY,
@@ -31,7 +31,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "repeats_executed",
-        about: "a proposal that comes again is executed again",
+        description: "a repeated proposal is executed a second time",
         budget: 200,
         patches: &[
             (
@@ -48,7 +48,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "no_change_has_a_revision",
-        about: "a transaction that changes nothing counts",
+        description: "a transaction that changes nothing gets a new revision",
         budget: 200,
         patches: &[(
             APPLY,
@@ -58,7 +58,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "history_without_end",
-        about: "the watch history is not bounded",
+        description: "the watch history is not bounded",
         budget: 500,
         patches: &[(
             HISTORY,
@@ -68,7 +68,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "history_forgets_early",
-        about: "the watch history drops one transaction more than it must",
+        description: "the watch history drops one transaction more than it must",
         budget: 500,
         patches: &[(
             HISTORY,
@@ -78,7 +78,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "compacted_watch_goes_on",
-        about: "a watch from the last compacted revision is served with a gap",
+        description: "a watch from the last compacted revision is served with a gap",
         budget: 5_000,
         patches: &[(
             HISTORY,
@@ -88,7 +88,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "restored_history_claims_the_past",
-        about: "a restored store serves watches from before its snapshot",
+        description: "a restored store serves watches from before its snapshot",
         budget: 2_000,
         patches: &[(
             APPLY,
@@ -98,7 +98,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "snapshot_forgets_outcomes",
-        about: "a restored store executes what it had executed before",
+        description: "a restored store forgets which proposals it has executed",
         budget: 2_000,
         patches: &[(
             APPLY,
@@ -108,7 +108,7 @@ pub const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "version_not_counted",
-        about: "a record's version stays 1",
+        description: "a record's version stays 1",
         budget: 50,
         patches: &[(
             VIEW,

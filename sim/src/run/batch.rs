@@ -1,10 +1,10 @@
-//! Plays many runs in parallel, each in a thread of its own. turmoil, tokio and the log are per thread, so runs do not
-//! influence each other, however many there are at once.
+//! Plays many runs in parallel, each in a thread of its own. Each thread has its own turmoil simulation, tokio runtime
+//! and logger, so runs do not influence each other.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc;
 
-use crate::run::play::{Played, play_job};
+use crate::run::play::{RunResult, play_job};
 use crate::run::scenarios::Scenario;
 use crate::world::faults::Schedule;
 
@@ -15,10 +15,10 @@ pub struct Job<'a> {
     pub scenario: &'static Scenario,
     /// The seed.
     pub seed: u64,
-    /// Faults that replace the faults drawn from the seed.
+    /// If set, this schedule replaces the random fault schedule of the seed.
     pub schedule: Option<&'a Schedule>,
-    /// Whether a client writes during outages.
-    pub probed: bool,
+    /// Whether an extra client keeps writing during outages, to measure exactly when they end.
+    pub probes_outages: bool,
 }
 
 /// Plays all jobs without traces, at most `parallelism` at once. Calls `report` with each finished run, in any order.
@@ -26,26 +26,27 @@ pub struct Job<'a> {
 pub fn play_all(
     jobs: &[Job<'_>],
     parallelism: usize,
-    mut report: impl FnMut(&Job<'_>, Played) -> bool,
+    mut report: impl FnMut(&Job<'_>, RunResult) -> bool,
 ) {
-    let next = AtomicUsize::new(0);
+    let next_job = AtomicUsize::new(0);
     let (sender, receiver) = mpsc::channel();
     std::thread::scope(|scope| {
         for _ in 0..parallelism.clamp(1, jobs.len().max(1)) {
-            let (sender, next) = (sender.clone(), &next);
+            let (sender, next_job) = (sender.clone(), &next_job);
             scope.spawn(move || {
-                while let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let played = play_job(job);
-                    if sender.send((job, played)).is_err() {
+                while let Some(job) = jobs.get(next_job.fetch_add(1, Ordering::Relaxed)) {
+                    let run_result = play_job(job);
+                    if sender.send((job, run_result)).is_err() {
                         return;
                     }
                 }
             });
         }
         drop(sender);
-        for (job, played) in receiver {
-            if !report(job, played) {
-                next.store(jobs.len(), Ordering::Relaxed);
+        for (job, run_result) in receiver {
+            if !report(job, run_result) {
+                // No thread starts another job after this.
+                next_job.store(jobs.len(), Ordering::Relaxed);
                 return;
             }
         }

@@ -23,20 +23,20 @@ use crate::clients;
 use crate::history::applied;
 use crate::run::settle;
 use crate::world::edges::{
-    FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber, TRUE_PERCENT, credentials,
+    FakeDataPlane, FakeRuntime, Forger, SimObjects, SimProber, CORRECT_RATE_PERCENT, credentials,
 };
 use crate::world::faults::injector::Injector;
 use crate::world::faults::links::Links;
-use crate::world::{API_PORT, CLIENT, DriverAction, Plan, Process, Storm, World};
+use crate::world::{API_PORT, CLIENT_HOST, DriverAction, Plan, Process, StormPhase, World};
 
-/// One-way latency between hosts, minimum and maximum: from one data centre to, at worst, one continent.
+/// One-way latency between hosts. The minimum is typical within a data centre, the maximum within a continent.
 pub(crate) const LATENCY_MS: (u64, u64) = (1, 10);
-/// turmoil panics when a connection's backlog is full.
+/// The size of turmoil's TCP queues. It is large because turmoil panics when a queue is full.
 const TCP_CAPACITY: usize = 65_536;
 const PEER_PORT: u16 = 7443;
-/// turmoil never frees the port of a refused connection, and panics when no port is free. Its default of 16,384 ports
-/// was used up within a simulated month.
-const PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
+/// The ports for outgoing connections. turmoil never frees the port of a refused connection, and panics when no port is
+/// free. Its default of 16,384 ports was used up within a simulated month.
+const EPHEMERAL_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Runs a world until the scenario is done and the cluster has settled. The first error or violated property ends it.
@@ -44,16 +44,16 @@ pub fn run<F>(world: &World, scenario: impl FnOnce(World) -> F) -> turmoil::Resu
 where
     F: Future<Output = turmoil::Result> + 'static,
 {
-    let mut sim = build(world.plan(), world);
-    let (client, scenario_future) = (world.clone(), scenario(world.clone()));
-    sim.client(CLIENT, async move {
-        let writers = clients::start_writing(&client);
-        let watchers = clients::watchers::start(&client);
-        if client.plan().probed {
-            tokio::task::spawn_local(clients::probe::probe(client.clone()));
+    let mut sim = build_simulation(world.plan(), world);
+    let (client_world, scenario_future) = (world.clone(), scenario(world.clone()));
+    sim.client(CLIENT_HOST, async move {
+        let writers = clients::start_writing(&client_world);
+        let watchers = clients::watchers::start(&client_world);
+        if client_world.plan().probes_outages {
+            tokio::task::spawn_local(clients::probe::probe(client_world.clone()));
         }
         scenario_future.await?;
-        settle::settle(&client, writers, watchers).await
+        settle::settle(&client_world, writers, watchers).await
     });
     let mut checks = Checks::default();
     let mut fault_driver = FaultDriver::default();
@@ -64,10 +64,10 @@ where
         let add_waiting_context = |error| format!("{error}; waiting for {}", world.waiting_for());
         let is_done = sim.step().map_err(add_waiting_context)?;
         checks.observe(world)?;
-        world.measure();
+        world.measure_outage();
         world.update_trace_columns();
-        if let Some(broken) = world.broken() {
-            return Err(broken.into());
+        if let Some(violation) = world.first_violation() {
+            return Err(violation.into());
         }
         if is_done {
             return Ok(());
@@ -75,37 +75,38 @@ where
     }
 }
 
-fn build<'a>(plan: &Plan, world: &World) -> turmoil::Sim<'a> {
+fn build_simulation<'a>(plan: &Plan, world: &World) -> turmoil::Sim<'a> {
     let mut sim = turmoil::Builder::new()
         .rng_seed(plan.seed)
         .epoch(std::time::UNIX_EPOCH)
-        .simulation_duration(plan.limit)
+        .simulation_duration(plan.time_limit)
         .tick_duration(plan.step)
         .min_message_latency(Duration::from_millis(LATENCY_MS.0))
         .max_message_latency(Duration::from_millis(LATENCY_MS.1))
         .tcp_capacity(TCP_CAPACITY)
-        .ephemeral_ports(PORTS)
+        .ephemeral_ports(EPHEMERAL_PORTS)
         .enable_random_order()
         .build();
-    for (index, name) in plan.names().into_iter().enumerate() {
-        let starts = RefCell::new(0_u64);
+    for (index, name) in plan.machine_names().into_iter().enumerate() {
+        let start_count = RefCell::new(0_u64);
         let (world, seed) = (world.clone(), plan.seed);
         sim.host(name.clone(), move || {
-            let start = starts.replace_with(|start| *start + 1);
-            let seed = seed ^ ((index as u64 + 1) << 48) ^ (start << 40);
-            host(world.clone(), name.clone(), Entropy::from_seed(seed))
+            let earlier_starts = start_count.replace_with(|count| *count + 1);
+            // Mix in the machine's number and the number of its starts, so that each process has its own seed.
+            let seed = seed ^ ((index as u64 + 1) << 48) ^ (earlier_starts << 40);
+            run_host(world.clone(), name.clone(), Entropy::from_seed(seed))
         });
     }
     sim
 }
 
-/// Runs one machine's process: the shipped node with simulated network, clocks, cloud and runtime.
-async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
+/// Runs one machine's process: the product's real node code, with simulated network, clocks, cloud and runtime.
+async fn run_host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
     let machine = world.machine(&name).clone();
     let plan = world.plan();
-    let store_entropy = entropy.clone();
-    let connected = world.cloud().connect(&name, &machine, entropy.clone());
-    let (cloud, machine_id) = connected.await?;
+    let object_store_entropy = entropy.clone();
+    let connect_future = world.cloud().connect(&name, &machine, entropy.clone());
+    let (cloud, machine_id) = connect_future.await?;
     let boot_id = machine.boot_id(&name);
     let mut env = Env {
         network: Rc::new(world.network(&name)),
@@ -117,13 +118,13 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
         machine: Rc::new(NoMachine),
         objects: plan.snapshot_interval.map(|_| {
             let (bucket, pause_switch) = (world.bucket().clone(), machine.pause_switch().clone());
-            Rc::new(SimObjects::new(bucket, pause_switch, store_entropy)) as Rc<dyn Objects>
+            Rc::new(SimObjects::new(bucket, pause_switch, object_store_entropy)) as Rc<dyn Objects>
         }),
         checkpoint: Rc::new(machine.clone()),
         cloud,
         workers: Workers::none(),
     };
-    let options = options(plan, &name, machine_id, boot_id);
+    let options = node_options(plan, &name, machine_id, boot_id);
     let worker = enable_tls(&world, &mut env, &options).await?;
     let node = node::start(env, options).await?;
     if let Some(worker) = worker {
@@ -135,22 +136,23 @@ async fn host(world: World, name: String, entropy: Entropy) -> turmoil::Result {
         id: node.id,
     };
     world.set_process(&name, Some(process));
-    applied::tap(world.clone(), name.clone(), node.watch, node.cluster_view).await;
-    let mut ended = node.ended;
-    let reason = match ended.wait_for(Option::is_some).await {
+    applied::record_replica(world.clone(), name.clone(), node.watch, node.cluster_view).await;
+    let mut exit_reason = node.ended;
+    let reason = match exit_reason.wait_for(Option::is_some).await {
         Ok(reason) => reason.clone(),
         Err(_) => None,
     };
     if let Some(reason) = reason {
-        world.note_self_ended(&name, &reason);
+        world.record_self_exit(&name, &reason);
         // The machine's supervisor starts the next process.
-        world.inflict(DriverAction::StartNext(name));
+        world.ask_driver(DriverAction::StartNextProcess(name));
     }
     std::future::pending::<()>().await;
     Ok(())
 }
 
-/// Gives a node real TLS if the plan requires it. Every worker then acts as a compromised one (`forger.rs`).
+/// Gives a node real TLS if the plan requires it. Every worker then acts as if it were compromised, and forges reports
+/// about the pods of other nodes (`forger.rs`). Returns `Some` only for a worker.
 async fn enable_tls(
     world: &World,
     env: &mut Env,
@@ -167,13 +169,13 @@ async fn enable_tls(
     let (world, name) = (world.clone(), options.name.clone());
     env.network = Rc::new(Forger {
         network: env.network.clone(),
-        victims: Rc::new(move || pods_of_others(&world, &name)),
+        victim_pods: Rc::new(move || pods_of_other_nodes(&world, &name)),
     });
     Ok(Some(worker))
 }
 
-/// The pods that the leader has placed on other nodes than this one.
-fn pods_of_others(world: &World, node: &str) -> Vec<Value> {
+/// The pods that the leader has placed on any node except `node`.
+fn pods_of_other_nodes(world: &World, node: &str) -> Vec<Value> {
     let views = world.cluster_views();
     let leaders = views.values().filter(|view| view.soft_state.leads);
     let pods = leaders.flat_map(|view| view.view.range("pods/"));
@@ -189,18 +191,18 @@ fn pods_of_others(world: &World, node: &str) -> Vec<Value> {
 }
 
 /// Options of a machine's node.
-fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Options {
+fn node_options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Options {
     Options {
         name: name.to_owned(),
         listen: format!("0.0.0.0:{PEER_PORT}"),
         advertise: Some(format!("{name}:{PEER_PORT}")),
         api: format!("0.0.0.0:{API_PORT}"),
-        seeds: plan.names()[..plan.seeds]
+        seeds: plan.machine_names()[..plan.seed_nodes]
             .iter()
             .map(|name| format!("{name}:{PEER_PORT}"))
             .collect(),
         voters: plan.voters,
-        may_vote: !plan.workers().iter().any(|worker| worker == name),
+        may_vote: !plan.tls_worker_names().iter().any(|worker| worker == name),
         init: false,
         labels: plan
             .zone(name)
@@ -214,7 +216,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
         pods_max: 110,
         pod_cidr: "10.42.0.0/16".into(),
         node_ips: plan.address(name).into_iter().collect(),
-        machines: plan.machines.clone(),
+        machines: plan.machine_options.clone(),
         auto_recover: plan.auto_recover,
         snapshot_interval: plan.snapshot_interval.unwrap_or(Duration::MAX),
         service_cidr: vec!["10.43.0.0/16".to_owned()],
@@ -231,7 +233,7 @@ fn options(plan: &Plan, name: &str, machine_id: String, boot_id: String) -> Opti
     }
 }
 
-/// Injects the faults that scenarios asked for and those of the schedule.
+/// Injects the faults that the scenario requests, and the faults of the schedule.
 #[derive(Default)]
 struct FaultDriver {
     links: Links,
@@ -240,14 +242,14 @@ struct FaultDriver {
 
 impl FaultDriver {
     fn inject_due_faults(&mut self, sim: &mut turmoil::Sim<'_>, world: &World) {
-        for fault in world.take_faults() {
+        for fault in world.take_requested_actions() {
             self.apply(sim, world, &fault);
         }
         let now = sim.elapsed();
-        if world.storm() == Storm::Asked {
+        if world.storm() == StormPhase::Requested {
             self.injector = Some(Injector::new(&world.plan().schedule, now));
-            world.set_storm(Storm::Active);
-            world.count_from_now();
+            world.set_storm(StormPhase::Active);
+            world.reset_event_counters();
         }
         while let Some(fault) = self
             .injector
@@ -258,21 +260,22 @@ impl FaultDriver {
         }
         if self.injector.as_ref().is_some_and(Injector::is_over) {
             self.injector = None;
-            world.set_storm(Storm::Over);
-            world.note_at(now, "all planned faults are over");
+            world.set_storm(StormPhase::Over);
+            world.trace_line_at(now, "all planned faults are over");
         }
     }
 
     fn apply(&mut self, sim: &mut turmoil::Sim<'_>, world: &World, fault: &DriverAction) {
         let now = sim.elapsed();
-        world.note_at(now, &format!("fault {fault:?}"));
+        world.trace_line_at(now, &format!("fault {fault:?}"));
         if let Some(name) = fault.counter_name() {
-            if world.quiet_period().since().is_none() {
-                world.count_from_now();
+            let is_first_fault = world.quiet_period().last_fault_at().is_none();
+            if is_first_fault {
+                world.reset_event_counters();
             }
             world.count(name, 1);
         }
-        world.note_fault(now, fault);
+        world.record_fault(now, fault);
         let links = &mut self.links;
         match fault {
             DriverAction::LoseMachine(name) => {
@@ -281,19 +284,20 @@ impl FaultDriver {
                 links.sync(sim, world);
                 sim.crash(name.as_str());
                 world.cloud().mark_stopped(name);
-                world.machine(name).lose();
+                world.machine(name).wipe();
                 world.set_process(name, None);
             }
-            DriverAction::Announce(name, within) => {
-                world.cloud().announce(name, now + *within);
+            DriverAction::Announce(name, notice_period) => {
+                world.cloud().announce(name, now + *notice_period);
             }
             DriverAction::ReturnMachine(name) => {
                 links.lost.remove(name);
                 links.sync(sim, world);
                 world.cloud().mark_running(name);
+                // `bounce` is turmoil's word for restarting a host.
                 sim.bounce(name.as_str());
             }
-            DriverAction::RestartProcess(name) | DriverAction::StartNext(name) => {
+            DriverAction::RestartProcess(name) | DriverAction::StartNextProcess(name) => {
                 world.set_process(name, None);
                 sim.bounce(name.as_str());
             }
@@ -308,13 +312,13 @@ impl FaultDriver {
             DriverAction::Skew(name, percent, jump_ms) => {
                 world.machine(name).clock().skew(now, *percent, *jump_ms);
             }
-            DriverAction::SetRight(name, jump_ms) => {
+            DriverAction::CorrectClock(name, jump_ms) => {
                 world
                     .machine(name)
                     .clock()
-                    .skew(now, TRUE_PERCENT, *jump_ms);
+                    .skew(now, CORRECT_RATE_PERCENT, *jump_ms);
             }
-            network => links.apply(network),
+            network_action => links.apply(network_action),
         }
         links.sync(sim, world);
     }

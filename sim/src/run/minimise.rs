@@ -1,25 +1,26 @@
 //! Shrinks the schedule of a failing run to the faults that are needed to make the run fail.
 //!
-//! Uses delta debugging (Zeller and Hildebrandt, Simplifying and isolating failure-inducing input, 2002): it leaves out
-//! smaller and smaller parts as long as the rest still fails. Any failure counts; the last one is printed at the end.
+//! Uses delta debugging (Zeller and Hildebrandt, Simplifying and isolating failure-inducing input, 2002): it removes a
+//! part of the schedule if the rest still fails, and tries smaller and smaller parts. A smaller schedule may fail in
+//! another way than the original; that counts as a failure too.
 
 use crate::world::faults::Schedule;
 
 /// Returns a small schedule for which `fails` is still true. Without any one of its faults, `fails` would be false.
 pub fn minimise(schedule: &Schedule, mut fails: impl FnMut(&Schedule) -> bool) -> Schedule {
     let mut smallest = schedule.clone();
-    let mut parts = 2;
+    let mut part_count = 2;
     while !smallest.is_empty() {
-        let size = smallest.len().div_ceil(parts);
-        let starts = (0..smallest.len()).step_by(size);
-        let mut candidates = starts.map(|start| smallest.without(start..start + size));
+        let part_size = smallest.len().div_ceil(part_count);
+        let starts = (0..smallest.len()).step_by(part_size);
+        let mut candidates = starts.map(|start| smallest.without(start..start + part_size));
         if let Some(smaller) = candidates.find(|smaller| fails(smaller)) {
             smallest = smaller;
-            parts = parts.saturating_sub(1).max(2);
-        } else if size == 1 {
+            part_count = part_count.saturating_sub(1).max(2);
+        } else if part_size == 1 {
             break;
         } else {
-            parts = (2 * parts).min(smallest.len());
+            part_count = (2 * part_count).min(smallest.len());
         }
     }
     smallest
@@ -29,11 +30,11 @@ pub fn minimise(schedule: &Schedule, mut fails: impl FnMut(&Schedule) -> bool) -
 mod tests {
     use super::*;
     use crate::world::faults::Fault;
-    use crate::world::faults::draw::{Shape, draw};
+    use crate::world::faults::draw::{ScheduleShape, draw};
 
     #[test]
     fn smallest_schedule_has_only_the_needed_faults() {
-        let schedule = draw(3, &Shape::storm(7));
+        let schedule = draw(3, &ScheduleShape::storm(7));
         let fails = |schedule: &Schedule| {
             let faults = schedule.faults();
             faults.iter().any(|planned| planned.fault == Fault::Lose)
@@ -47,7 +48,7 @@ mod tests {
 
     #[test]
     fn the_schedule_becomes_empty_if_the_failure_needs_no_fault() {
-        let schedule = draw(3, &Shape::storm(7));
+        let schedule = draw(3, &ScheduleShape::storm(7));
         assert!(minimise(&schedule, |_| true).is_empty());
     }
 }

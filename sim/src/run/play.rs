@@ -1,4 +1,4 @@
-//! Runs one seed of a scenario and returns the result ([`Played`]).
+//! Runs one seed of a scenario and returns the result ([`RunResult`]).
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -9,7 +9,7 @@ use tracing::Level;
 
 use crate::measure::coverage::Coverage;
 use crate::measure::figures::Figures;
-use crate::measure::summary::wall;
+use crate::measure::summary::wall_clock_now;
 use crate::measure::trace::Trace;
 use crate::run::batch::Job;
 use crate::run::driver::run;
@@ -18,14 +18,14 @@ use crate::world::faults::Schedule;
 use crate::world::{Plan, World};
 
 /// The result of a run.
-pub struct Played {
-    /// Why it failed, if it did.
+pub struct RunResult {
+    /// Why the run failed; `None` if it passed.
     pub failure: Option<String>,
-    /// Its trace, one event per line; empty if it was not recorded.
+    /// The run's trace, one event per line; empty if no trace was recorded.
     pub lines: Vec<String>,
     /// Simulated time that passed.
     pub simulated: Duration,
-    /// Real time that it took.
+    /// Real time that the run took.
     pub took: Duration,
     /// Coverage counters.
     pub coverage: Coverage,
@@ -34,38 +34,41 @@ pub struct Played {
 }
 
 /// Runs a scenario with a seed and records a trace. A panic anywhere in the simulation counts as a failure.
-pub fn play(scenario: &Scenario, seed: u64) -> Played {
-    play_with(scenario, seed, None, true)
+pub fn play(scenario: &Scenario, seed: u64) -> RunResult {
+    let records_trace = true;
+    play_with(scenario, seed, None, records_trace)
 }
 
-/// Like [`play`], but with another schedule, or without a trace, which is faster. Recording does not change the run.
+/// Like [`play`], but `schedule` can replace the seed's faults, and the trace is optional. A run without a trace is
+/// faster, and otherwise the same.
 pub fn play_with(
     scenario: &Scenario,
     seed: u64,
     schedule: Option<&Schedule>,
-    traced: bool,
-) -> Played {
+    records_trace: bool,
+) -> RunResult {
     let mut plan = scenario.plan(seed);
     if let Some(schedule) = schedule {
         plan.schedule = schedule.clone();
     }
-    play_plan(scenario, &plan, traced)
+    play_plan(scenario, &plan, records_trace)
 }
 
-/// One run of a batch, without a trace.
-pub fn play_job(job: &Job<'_>) -> Played {
+/// Plays one run of a batch, without a trace.
+pub fn play_job(job: &Job<'_>) -> RunResult {
     let mut plan = job.scenario.plan(job.seed);
-    plan.probed = job.probed;
+    plan.probes_outages = job.probes_outages;
     if let Some(schedule) = job.schedule {
         plan.schedule = schedule.clone();
     }
-    play_plan(job.scenario, &plan, false)
+    let records_trace = false;
+    play_plan(job.scenario, &plan, records_trace)
 }
 
-fn play_plan(scenario: &Scenario, plan: &Plan, traced: bool) -> Played {
-    let began = wall();
+fn play_plan(scenario: &Scenario, plan: &Plan, records_trace: bool) -> RunResult {
+    let started_at = wall_clock_now();
     install_panic_hook();
-    REPEAT_COMMAND.set(command(scenario, plan.seed));
+    REPEAT_COMMAND.set(repeat_command(scenario, plan.seed));
     let simulate = |trace: &Trace| {
         let world = World::new(plan, trace);
         let outcome = catch_unwind(AssertUnwindSafe(|| {
@@ -80,28 +83,29 @@ fn play_plan(scenario: &Scenario, plan: &Plan, traced: bool) -> Played {
         world.add_raft_events_to_coverage();
         (failure, world)
     };
-    let ((failure, world), lines) = if traced {
+    let ((failure, world), lines) = if records_trace {
         Trace::record(Level::DEBUG, simulate)
     } else {
         (simulate(&Trace::none()), Vec::new())
     };
     REPEAT_COMMAND.take();
-    Played {
+    RunResult {
         failure,
         lines,
         simulated: world.elapsed(),
-        took: began.elapsed(),
+        took: started_at.elapsed(),
         coverage: world.coverage(),
         figures: world.figures(),
     }
 }
 
 thread_local! {
-    /// The command that repeats this thread's run; empty if it runs nothing.
+    /// The command that repeats this thread's run; empty while the thread has no run.
     static REPEAT_COMMAND: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Prints the command that repeats the run before a panic ends the process, as it does in a release build.
+/// In a release build, a panic aborts the process. For such builds, this installs a hook that first prints the command
+/// that repeats the run.
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -120,19 +124,20 @@ fn install_panic_hook() {
 }
 
 /// The command that repeats a run.
-pub fn command(scenario: &Scenario, seed: u64) -> String {
+pub fn repeat_command(scenario: &Scenario, seed: u64) -> String {
     let name = scenario.name;
     format!(
         "cargo run --profile sim -p sim -- run --scenario {name} --seed {seed} --trace {name}-{seed}.trace"
     )
 }
 
-/// The first difference of two traces: the line's number from 1, and both lines (`None` where a trace has ended).
+/// The first difference of two traces: the line number (counted from 1), the line of the first trace, and the line of
+/// the second. A line is `None` if its trace has ended.
 pub type Divergence = (usize, Option<String>, Option<String>);
 
-/// Compares two traces byte for byte.
+/// Finds the first line in which two traces differ.
 pub fn divergence(first: &[String], second: &[String]) -> Option<Divergence> {
-    let longest = first.len().max(second.len());
-    let at = (0..longest).find(|at| first.get(*at) != second.get(*at))?;
-    Some((at + 1, first.get(at).cloned(), second.get(at).cloned()))
+    let line_count = first.len().max(second.len());
+    let index = (0..line_count).find(|index| first.get(*index) != second.get(*index))?;
+    Some((index + 1, first.get(index).cloned(), second.get(index).cloned()))
 }

@@ -1,5 +1,6 @@
-//! The end of every run: waits until the cluster is complete and quiet again, which must happen within a time limit.
-//! Then checks that acknowledged writes still exist and that all responses to clients were correct.
+//! The end of every run: waits until the cluster is complete (it has all its members) and quiet (it writes nothing).
+//! This must happen within a time limit. Then checks that acknowledged writes still exist and that all responses to
+//! clients were correct.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use crate::checkers::{
 };
 use crate::clients::CONFIG_MAPS;
 use crate::run::scenarios::steps::{member_roles, ready_nodes};
-use crate::run::scenarios::until;
+use crate::run::scenarios::wait_until;
 use crate::world::{Plan, World};
 
 /// An idle cluster must write nothing for this long. This detects two controllers that keep reacting to each other.
@@ -32,13 +33,13 @@ pub(crate) async fn settle(
     for writer in writers {
         writer.await?;
     }
-    until(world, "quiet and equal replicas", async || {
-        let before = common_revision(world, replicas_wanted)?;
+    wait_until(world, "quiet and equal replicas", async || {
+        let revision_before = common_revision(world, replicas_wanted)?;
         tokio::time::sleep(QUIET_TIME).await;
-        (common_revision(world, replicas_wanted)? == before).then_some(())
+        (common_revision(world, replicas_wanted)? == revision_before).then_some(())
     })
     .await;
-    until(world, "all watchers up to date", async || {
+    wait_until(world, "all watchers up to date", async || {
         have_caught_up(world).then_some(())
     })
     .await;
@@ -46,64 +47,65 @@ pub(crate) async fn settle(
     for watcher in watchers {
         watcher.await?;
     }
-    let published = world.cluster_views();
-    replicas::check(&published)?;
-    if let Some(replica) = published.values().next() {
-        let owned = orphans::check(&replica.view)?;
-        world.count("orphans: objects with an owner", owned);
+    let views = world.cluster_views();
+    replicas::check(&views)?;
+    if let Some(replica) = views.values().next() {
+        let owned_count = orphans::check(&replica.view)?;
+        world.count("orphans: objects with an owner", owned_count);
     }
     check_no_history_gap(world)?;
     check_initial_states(world)?;
     let evictions = budgets::check(&world.applied_history())?;
-    world.count(budgets::JUDGED, evictions);
-    for (at, name) in world.machines().enumerate() {
+    world.count(budgets::EVICTIONS_COUNTER, evictions);
+    for (index, name) in world.machines().enumerate() {
         let api = world.client(name);
         let list = api
             .get(&format!("{CONFIG_MAPS}?labelSelector=written-by"))
             .await?;
-        if at == 0 {
-            world.measure_missing(&world.acknowledged().missing(&list));
+        if index == 0 {
+            world.record_lost_writes(&world.acknowledged().missing(&list));
         }
         acknowledged::check(&world.acknowledged(), &list)
-            .map_err(|lost| format!("on {name}: {lost}"))?;
+            .map_err(|error| format!("on {name}: {error}"))?;
     }
     check_client_history(world)?;
     let count = world.acknowledged().len();
-    world.note(&format!("settled; {count} acknowledged writes are there"));
+    world.trace_line(&format!("settled; {count} acknowledged writes are there"));
     Ok(())
 }
 
 /// Waits until the cluster has all its members. A scenario that continues long after its last fault must call this
-/// function early. Otherwise `liveness` counts the rest of the scenario as recovery time.
+/// function early. Otherwise the `liveness` checker counts the rest of the scenario as recovery time.
 pub(crate) async fn wait_until_complete(world: &World) {
     let replicas_wanted = replica_count(world.plan());
-    until(world, "all nodes ready and all voters there", async || {
+    wait_until(world, "all nodes ready and all voters there", async || {
         check_membership(world, replicas_wanted).await
     })
     .await;
-    world.note_complete();
+    world.record_cluster_complete();
 }
 
 /// The number of voters and standbys of a complete cluster.
 fn replica_count(plan: &Plan) -> usize {
-    plan.nodes.min(plan.voters + STANDBYS)
+    plan.machine_count.min(plan.voters + STANDBYS)
 }
 
+/// Returns `Some` if all nodes are Ready, and the cluster has the wanted number of voters and standbys.
 async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
     let plan = world.plan();
     for name in world.machines() {
         let api = world.client(name);
         let ready = ready_nodes(&api).await;
-        if ready.len() < plan.nodes {
+        if ready.len() < plan.machine_count {
             if !ready.is_empty() {
-                world.wait_for(&format!("all nodes ready; so far {}", ready.join(" ")));
+                world.set_waiting_for(&format!("all nodes ready; so far {}", ready.join(" ")));
             }
             continue;
         }
         let roles = member_roles(&api).await?;
         let count = |role: &str| roles.values().filter(|other| *other == role).count();
         let voters = count("leader") + count("voter");
-        world.wait_for(&format!(
+        world.set_waiting_for(&format!(
             "all voters there; so far {voters} of {}",
             roles.len()
         ));
@@ -112,18 +114,18 @@ async fn check_membership(world: &World, replicas_wanted: usize) -> Option<()> {
     None
 }
 
-/// The revision of all replicas, if they are at the same one.
+/// The replicas' revision, if all wanted replicas exist and have the same revision.
 fn common_revision(world: &World, replicas_wanted: usize) -> Option<u64> {
-    let published = world.cluster_views();
-    let mut revisions = published
+    let views = world.cluster_views();
+    let mut revisions = views
         .values()
-        .map(|published| published.view.revision());
-    let first = revisions.next()?;
-    (published.len() == replicas_wanted && revisions.all(|revision| revision == first))
-        .then_some(first)
+        .map(|replica| replica.view.revision());
+    let first_revision = revisions.next()?;
+    (views.len() == replicas_wanted && revisions.all(|revision| revision == first_revision))
+        .then_some(first_revision)
 }
 
-/// Whether every watcher has received the last change that it selects.
+/// Whether every watcher has received the last change that matches its selector.
 fn have_caught_up(world: &World) -> bool {
     let (applied_history, history) = (world.applied_history(), world.history());
     watches::have_caught_up(&applied_history, &history.positions)
@@ -133,21 +135,22 @@ fn have_caught_up(world: &World) -> bool {
 fn check_recovery_times(world: &World) -> turmoil::Result {
     let complete_at = world.quiet_period().first_complete_at();
     let complete_at = complete_at.unwrap_or_else(|| world.elapsed());
-    liveness::check(world.quiet_period().since(), complete_at)?;
-    let (able_at, served_at) = (
-        world.quiet_period().able_since(),
+    liveness::check(world.quiet_period().last_fault_at(), complete_at)?;
+    let (able_to_serve_at, served_at) = (
+        world.quiet_period().able_to_serve_since(),
         world.quiet_period().first_served_at(),
     );
-    liveness::check_served(able_at, served_at, world.elapsed())?;
-    if let (Some(able_at), Some(served_at)) = (able_at, served_at) {
-        let took = served_at.saturating_sub(able_at);
+    liveness::check_served(able_to_serve_at, served_at, world.elapsed())?;
+    if let (Some(able_to_serve_at), Some(served_at)) = (able_to_serve_at, served_at) {
+        let took = served_at.saturating_sub(able_to_serve_at);
         world.count(liveness::latency_counter(took), 1);
     }
     Ok(())
 }
 
-/// Fails if the history has a gap, because then nothing can be checked. A gap has two possible causes. Either all
-/// replicas that applied a change died before the next step (no scenario causes that), or the recording missed changes.
+/// Fails if the recorded history of applied changes has a gap, because then nothing can be checked. A gap has two
+/// possible causes. Either all replicas that applied a change died before the next simulation step (no scenario causes
+/// that), or the recording missed changes.
 fn check_no_history_gap(world: &World) -> Result<(), String> {
     let gaps = world.applied_history().gaps();
     gaps.is_empty()
@@ -155,7 +158,7 @@ fn check_no_history_gap(world: &World) -> Result<(), String> {
         .ok_or_else(|| format!("cannot judge this run: no replica was seen applying {gaps:?}"))
 }
 
-/// Checks the state with which later epochs began.
+/// Checks the initial state of each epoch that began with a recovery or a restore.
 fn check_initial_states(world: &World) -> turmoil::Result {
     let start_kinds = initial_states::check(&world.applied_history(), &world.history().operations)?;
     for start_kind in start_kinds {
@@ -174,14 +177,15 @@ fn check_initial_states(world: &World) -> turmoil::Result {
 /// Checks what clients saw.
 fn check_client_history(world: &World) -> turmoil::Result {
     let (applied_history, history) = (world.applied_history(), world.history());
-    let excused = compacted::check(
-        &history.chains,
+    // The number of `410 Gone` responses for each valid reason.
+    let gone_counts = compacted::check(
+        &history.watches,
         &applied_history,
         world.plan().watch_history,
     )?;
-    world.count("watch: gone with an epoch", excused.by_epoch);
-    world.count("watch: gone before a snapshot", excused.by_snapshot);
-    world.count("watch: gone for want of room", excused.by_bounds);
+    world.count("watch: gone with an epoch", gone_counts.after_new_epoch);
+    world.count("watch: gone before a snapshot", gone_counts.after_snapshot);
+    world.count("watch: gone for want of room", gone_counts.history_full);
     judge_history(&history, &applied_history, |counter, times| {
         world.count(counter, times);
     })

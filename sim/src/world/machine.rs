@@ -26,15 +26,15 @@ pub struct Machine {
     pause_switch: PauseSwitch,
 }
 
-/// A running container that the agent stopped.
+/// A running container that the node's agent (its kubelet) stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stop {
+pub struct ContainerStop {
     /// The container's id.
     pub container: String,
     /// The container's pod.
     pub pod: PodRef,
     /// When the container was started, in simulated time.
-    pub started: Duration,
+    pub started_at: Duration,
 }
 
 /// Everything that a machine holds.
@@ -44,9 +44,9 @@ pub struct Contents {
     pub sandboxes: BTreeMap<String, SandboxRecord>,
     /// Containers by id.
     pub containers: BTreeMap<String, ContainerRecord>,
-    /// Start time of every container that was ever started, in simulated time.
-    pub started: BTreeMap<String, Duration>,
-    /// Environment variables of every container that was ever started, by its id.
+    /// Simulated start time of every container that was started since the machine booted, by its id.
+    pub start_times: BTreeMap<String, Duration>,
+    /// Environment variables of every container that was started since the machine booted, by its id.
     pub environments: BTreeMap<String, Vec<(String, String)>>,
     /// Volumes as last written, by their pod's UID.
     pub volumes: BTreeMap<String, Vec<Volume>>,
@@ -57,16 +57,16 @@ pub struct Contents {
     /// The NetworkPolicy rules of the pods on this machine; `None` if all connections are allowed.
     pub policies: Option<PodPolicies>,
     /// Running containers that the agent stopped, until a checker takes them.
-    pub stops: Vec<Stop>,
-    /// Unique pods that ran when the machine was lost, until a checker takes them.
-    pub lost_unique: Vec<(String, String)>,
+    pub stops: Vec<ContainerStop>,
+    /// Namespace and name of each unique pod that ran when the machine was lost, until a checker takes them.
+    pub lost_unique_pods: Vec<(String, String)>,
     /// The checkpoint that a process leaves for the next process. It does not survive a reboot.
     pub checkpoint: Option<Vec<u8>>,
-    /// The node's own address among its pods.
+    /// The node's own address in its pod range. Its pods use this address as their gateway.
     pub gateway: Option<Ipv4Addr>,
     next_id: u64,
-    /// Number of boots; each begins empty.
-    boot: u64,
+    /// How often the machine was lost. After each loss it boots empty.
+    boot_number: u64,
 }
 
 impl Checkpoint for Machine {
@@ -96,29 +96,29 @@ impl Machine {
         &self.pause_switch
     }
 
-    /// Loses the machine with everything on it.
-    pub fn lose(&self) {
-        let lost = self.running_unique();
+    /// Simulates the loss of the machine: removes everything on it.
+    pub fn wipe(&self) {
+        let lost_pods = self.running_unique_pods();
         self.with(|contents| {
-            contents.lost_unique.extend(lost);
+            contents.lost_unique_pods.extend(lost_pods);
             contents.sandboxes.clear();
             contents.containers.clear();
             contents.environments.clear();
-            contents.started.clear();
+            contents.start_times.clear();
             contents.volumes.clear();
             contents.services.clear();
             contents.routes.clear();
             contents.policies = None;
             contents.checkpoint = None;
             contents.gateway = None;
-            contents.boot += 1;
+            contents.boot_number += 1;
         });
     }
 
     /// The id of the current boot. For a lost machine, this is already the id of its next boot.
     pub fn boot_id(&self, name: &str) -> String {
-        let boot = self.with(|contents| contents.boot);
-        format!("boot-{name}-{boot}")
+        let boot_number = self.with(|contents| contents.boot_number);
+        format!("boot-{name}-{boot_number}")
     }
 
     /// Ids of the running containers, in order.
@@ -132,8 +132,8 @@ impl Machine {
         })
     }
 
-    /// Unique pods that have a running container here, by namespace and name.
-    pub fn running_unique(&self) -> Vec<(String, String)> {
+    /// Unique pods that have a running container here, as pairs of namespace and name.
+    pub fn running_unique_pods(&self) -> Vec<(String, String)> {
         self.with(|contents| {
             let running = contents.containers.values();
             let unique = running.filter(|record| is_running(record) && record.pod.unique);
@@ -157,15 +157,15 @@ impl Machine {
     /// The addresses of all pods to which this machine forwards Service traffic.
     pub fn endpoints(&self) -> BTreeSet<IpAddr> {
         self.with(|contents| {
-            let all = contents.services.values();
-            let endpoints = all.flat_map(|backends| &backends.endpoints);
+            let all_backends = contents.services.values();
+            let endpoints = all_backends.flat_map(|backends| &backends.endpoints);
             // The endpoints of the Service `kubernetes` are nodes, not pods.
-            let to_pods = endpoints.filter(|(_, port)| *port != API_PORT);
-            to_pods.map(|(address, _)| *address).collect()
+            let pod_endpoints = endpoints.filter(|(_, port)| *port != API_PORT);
+            pod_endpoints.map(|(address, _)| *address).collect()
         })
     }
 
-    /// The address of the machine to which packets for a pod go from here.
+    /// The address of the machine to which this machine routes packets for `pod`.
     pub fn route_to(&self, pod: IpAddr) -> Option<IpAddr> {
         self.with(|contents| {
             let mut routes = contents.routes.iter();
@@ -175,7 +175,7 @@ impl Machine {
     }
 
     /// Whether the pod with this address is here, and has a running container.
-    pub fn answers_at(&self, pod: IpAddr) -> bool {
+    pub fn has_running_pod_at(&self, pod: IpAddr) -> bool {
         self.with(|contents| {
             let running = contents
                 .containers
@@ -208,10 +208,10 @@ fn is_running(record: &ContainerRecord) -> bool {
 }
 
 impl Contents {
-    /// A new id.
+    /// Returns a new id for a sandbox or a container.
     pub fn new_id(&mut self, prefix: &str) -> String {
         self.next_id += 1;
-        format!("{prefix}-{}-{}", self.boot, self.next_id)
+        format!("{prefix}-{}-{}", self.boot_number, self.next_id)
     }
 
     /// All sandboxes and containers, as the runtime reports them.
@@ -222,9 +222,9 @@ impl Contents {
         }
     }
 
-    /// Sets the gateway, from whose range pods get their addresses from now on. If the gateway changes, pods with an
+    /// Sets the gateway address. New pods get the addresses that follow it. If the gateway changes, pods with an
     /// address of the old range are disconnected. Returns whether it changed.
-    pub fn use_gateway(&mut self, gateway: Ipv4Addr) -> bool {
+    pub fn set_gateway(&mut self, gateway: Ipv4Addr) -> bool {
         let is_new = self.gateway.replace(gateway) != Some(gateway);
         if is_new {
             for sandbox in self
@@ -240,30 +240,31 @@ impl Contents {
 
     /// The lowest address that no pod has; `None` before the node has a range.
     pub fn free_address(&self) -> Option<Ipv4Addr> {
-        const PODS: u32 = 253;
+        // A /24 range, without the network, gateway and broadcast addresses.
+        const POD_ADDRESSES: u32 = 253;
         let gateway = self.gateway?.to_bits();
         let is_free = |address: &Ipv4Addr| {
-            let mut taken = self.sandboxes.values().flat_map(|sandbox| &sandbox.ips);
-            !taken.any(|ip| ip == address)
+            let mut used_addresses = self.sandboxes.values().flat_map(|sandbox| &sandbox.ips);
+            !used_addresses.any(|ip| ip == address)
         };
-        (gateway + 1..=gateway + PODS)
+        (gateway + 1..=gateway + POD_ADDRESSES)
             .map(Ipv4Addr::from_bits)
             .find(is_free)
     }
 
-    /// Records that the agent is about to stop a container, in any way. Does nothing if the container is not running,
+    /// Records that the agent is about to stop or remove a container. Does nothing if the container is not running,
     /// or if its pod has lost its address.
-    pub fn note_stop(&mut self, id: &str) {
+    pub fn record_stop(&mut self, id: &str) {
         let running = self.containers.get(id).filter(|record| is_running(record));
         let is_connected = |record: &&ContainerRecord| {
             let sandbox = self.sandboxes.get(&record.sandbox_id);
             sandbox.is_none_or(|sandbox| sandbox.running)
         };
         let running = running.filter(is_connected);
-        self.stops.extend(running.map(|record| Stop {
+        self.stops.extend(running.map(|record| ContainerStop {
             container: id.to_owned(),
             pod: record.pod.clone(),
-            started: self.started.get(id).copied().unwrap_or_default(),
+            started_at: self.start_times.get(id).copied().unwrap_or_default(),
         }));
     }
 

@@ -8,8 +8,9 @@ use std::slice::from_ref;
 use std::time::Duration;
 
 use crate::world::DriverAction;
+use crate::world::edges::CORRECT_RATE_PERCENT;
 
-/// How long containers may still end on a machine after its last fault. If the machine was silent for 15 s, its pods
+/// How long containers may still stop on a machine after its last fault. If the machine was silent for 15 s, its pods
 /// were replaced on other machines; a leader then needs some seconds to reach it again and to have the old pods
 /// deleted.
 pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
@@ -17,30 +18,30 @@ pub(crate) const GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Faults that are active, and when the last one began or ended.
 #[derive(Debug, Default)]
 pub(crate) struct QuietPeriod {
-    since: Option<Duration>,
-    /// Since when the cluster is able to serve: like `since`, but an operator's command also resets it.
-    able_since: Option<Duration>,
+    last_fault_at: Option<Duration>,
+    /// The time from which the cluster should be able to serve: the last fault, or a later command of an operator.
+    able_to_serve_since: Option<Duration>,
     first_served_at: Option<Duration>,
     first_complete_at: Option<Duration>,
     /// The kinds of faults that are active on each machine.
     active_faults: BTreeMap<String, BTreeSet<&'static str>>,
-    /// Machines on which containers may end, with the time of their last fault.
-    disturbed: BTreeMap<String, Duration>,
+    /// Machines on which containers may stop, with the time of their last fault.
+    disturbed_machines: BTreeMap<String, Duration>,
     /// Machines whose termination is announced, with the time of the notice.
-    announced: BTreeMap<String, Duration>,
-    /// Terminations that are over: when each was announced, and when the machine came back.
-    returns: Vec<(Duration, Duration)>,
+    notice_times: BTreeMap<String, Duration>,
+    /// For each announced termination whose machine is back: the time of the notice, and the time of the return.
+    finished_terminations: Vec<(Duration, Duration)>,
 }
 
 /// Returns the machines that `fault` affects, and a pair: the kind of fault, and whether it begins (true) or ends.
 /// The pair is `None` for a restart, which has no duration.
-fn effect(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bool)>) {
-    let (names, effect): (&[String], _) = match fault {
+fn classify_action(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bool)>) {
+    let (names, transition): (&[String], _) = match fault {
         DriverAction::Announce(name, _) | DriverAction::LoseMachine(name) => {
             (from_ref(name), ("loss", true))
         }
         DriverAction::ReturnMachine(name) => (from_ref(name), ("loss", false)),
-        DriverAction::RestartProcess(name) | DriverAction::StartNext(name) => {
+        DriverAction::RestartProcess(name) | DriverAction::StartNextProcess(name) => {
             return (vec![name], None);
         }
         DriverAction::CutOff(name) | DriverAction::Mute(name) | DriverAction::Deafen(name) => {
@@ -48,64 +49,64 @@ fn effect(fault: &DriverAction) -> (Vec<&str>, Option<(&'static str, bool)>) {
         }
         DriverAction::Heal(name) => (from_ref(name), ("silence", false)),
         DriverAction::Split(names) => (names, ("split", true)),
-        DriverAction::Unite(names) => (names, ("split", false)),
+        DriverAction::HealSplit(names) => (names, ("split", false)),
         DriverAction::CutLink(one, other) => return (vec![one, other], Some(("link", true))),
         DriverAction::HealLink(one, other) => return (vec![one, other], Some(("link", false))),
         DriverAction::Slow(name, latency_ms) => (from_ref(name), ("slowness", *latency_ms > 0)),
         DriverAction::Pause(name) => (from_ref(name), ("pause", true)),
         DriverAction::Resume(name) => (from_ref(name), ("pause", false)),
-        DriverAction::Skew(name, percent, _) => (from_ref(name), ("skew", *percent != 100)),
-        DriverAction::SetRight(name, _) => (from_ref(name), ("skew", false)),
+        DriverAction::Skew(name, percent, _) => (from_ref(name), ("skew", *percent != CORRECT_RATE_PERCENT)),
+        DriverAction::CorrectClock(name, _) => (from_ref(name), ("skew", false)),
     };
-    (names.iter().map(String::as_str).collect(), Some(effect))
+    (names.iter().map(String::as_str).collect(), Some(transition))
 }
 
 impl QuietPeriod {
     /// Records that a fault began or ended.
     pub(crate) fn on_fault(&mut self, now: Duration, fault: &DriverAction) {
-        if matches!(fault, DriverAction::StartNext(_)) {
+        if matches!(fault, DriverAction::StartNextProcess(_)) {
             return;
         }
-        self.since = Some(now);
+        self.last_fault_at = Some(now);
         self.first_complete_at = None;
         self.mark_able_to_serve(now);
         match fault {
             DriverAction::Announce(name, _) => {
-                self.announced.insert(name.clone(), now);
+                self.notice_times.insert(name.clone(), now);
             }
             DriverAction::ReturnMachine(name) => {
-                let announced = self.announced.remove(name);
-                self.returns.extend(announced.map(|since| (since, now)));
+                let notice_time = self.notice_times.remove(name);
+                self.finished_terminations.extend(notice_time.map(|announced_at| (announced_at, now)));
             }
             _ => {}
         }
-        let (names, effect) = effect(fault);
+        let (names, transition) = classify_action(fault);
         for name in names {
             let active_faults = self.active_faults.entry(name.to_owned()).or_default();
-            match effect {
+            match transition {
                 Some((fault_kind, true)) => drop(active_faults.insert(fault_kind)),
                 Some((fault_kind, false)) => drop(active_faults.remove(fault_kind)),
                 None => {}
             }
-            if let Some(last) = self.disturbed.get_mut(name) {
-                *last = now;
+            if let Some(last_fault_at) = self.disturbed_machines.get_mut(name) {
+                *last_fault_at = now;
             }
         }
     }
 
     /// When the last fault began or ended; `None` if there was none.
-    pub(crate) fn since(&self) -> Option<Duration> {
-        self.since
+    pub(crate) fn last_fault_at(&self) -> Option<Duration> {
+        self.last_fault_at
     }
 
     /// Records that nothing prevents the cluster from serving any more: a fault ended, or an operator gave a command.
     pub(crate) fn mark_able_to_serve(&mut self, now: Duration) {
-        (self.able_since, self.first_served_at) = (Some(now), None);
+        (self.able_to_serve_since, self.first_served_at) = (Some(now), None);
     }
 
     /// When the last obstacle to serving went away; `None` if there was none.
-    pub(crate) fn able_since(&self) -> Option<Duration> {
-        self.able_since
+    pub(crate) fn able_to_serve_since(&self) -> Option<Duration> {
+        self.able_to_serve_since
     }
 
     /// Records that a client's write was acknowledged.
@@ -113,7 +114,7 @@ impl QuietPeriod {
         self.first_served_at.get_or_insert(now);
     }
 
-    /// When the first write was acknowledged after the time that [`Self::able_since`] returns.
+    /// When the first write was acknowledged after the time that [`Self::able_to_serve_since`] returns.
     pub(crate) fn first_served_at(&self) -> Option<Duration> {
         self.first_served_at
     }
@@ -128,9 +129,9 @@ impl QuietPeriod {
         self.first_complete_at
     }
 
-    /// Allows containers on this machine to end, because of a fault that is about to begin.
+    /// Allows containers on this machine to stop, because of a fault that is about to begin.
     pub(crate) fn allow_stops(&mut self, now: Duration, machine: &str) {
-        self.disturbed.insert(machine.to_owned(), now);
+        self.disturbed_machines.insert(machine.to_owned(), now);
     }
 
     /// Whether this machine's messages are dropped, in one direction or in both.
@@ -139,21 +140,22 @@ impl QuietPeriod {
         active_faults.is_some_and(|faults| faults.contains("silence"))
     }
 
-    /// Whether containers may end on this machine.
+    /// Whether containers may stop on this machine.
     pub(crate) fn may_stop(&self, now: Duration, machine: &str) -> bool {
-        let active_faults = self
+        let has_active_fault = self
             .active_faults
             .get(machine)
             .is_some_and(|faults| !faults.is_empty());
-        let disturbed = self.disturbed.get(machine);
-        disturbed.is_some_and(|last| active_faults || now <= *last + GRACE_PERIOD)
+        let last_fault_at = self.disturbed_machines.get(machine);
+        last_fault_at.is_some_and(|time| has_active_fault || now <= *time + GRACE_PERIOD)
     }
 
-    /// Whether a container that was started at `started` may be surplus, on any machine. A container may have replaced a
-    /// pod of a machine with a termination notice. When that machine is back, its pods count again, so there are too many.
-    pub(crate) fn may_be_surplus(&self, now: Duration, started: Duration) -> bool {
-        let mut returns = self.returns.iter();
-        returns.any(|(since, back)| *since <= started && now <= *back + GRACE_PERIOD)
+    /// Whether a container that was started at `started_at` may be stopped as surplus, on any machine. After a
+    /// termination notice, the machine's pods get replacements. If the machine comes back, its old pods count again, so
+    /// the controller deletes some of the replacements.
+    pub(crate) fn may_be_surplus(&self, now: Duration, started_at: Duration) -> bool {
+        let mut finished_terminations = self.finished_terminations.iter();
+        finished_terminations.any(|(announced_at, returned_at)| *announced_at <= started_at && now <= *returned_at + GRACE_PERIOD)
     }
 }
 
@@ -182,11 +184,11 @@ mod tests {
         assert!(quiet_period.may_be_surplus(at(15), at(11)));
         assert!(
             !quiet_period.may_be_surplus(at(15), at(9)),
-            "started before the notice"
+            "the container started before the notice"
         );
         assert!(
             quiet_period.may_be_surplus(at(16), at(15)),
-            "may have been scheduled before the return"
+            "the pod may have been scheduled before the machine returned"
         );
         assert!(
             !quiet_period.may_be_surplus(at(45), at(11)),
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_may_end_during_a_fault_and_some_time_after() {
+    fn containers_may_stop_during_a_fault_and_for_some_time_after_it() {
         let mut quiet_period = QuietPeriod::default();
         quiet_period.on_fault(at(1), &DriverAction::Slow(name(), 100));
         assert!(
@@ -228,26 +230,26 @@ mod tests {
         quiet_period.on_fault(at(1), &DriverAction::RestartProcess(name()));
         quiet_period.on_served(at(2));
         quiet_period.on_served(at(3));
-        quiet_period.on_fault(at(9), &DriverAction::StartNext(name()));
+        quiet_period.on_fault(at(9), &DriverAction::StartNextProcess(name()));
         assert_eq!(
-            (quiet_period.since(), quiet_period.first_served_at()),
+            (quiet_period.last_fault_at(), quiet_period.first_served_at()),
             (Some(at(1)), Some(at(2)))
         );
         quiet_period.on_fault(at(10), &DriverAction::RestartProcess(name()));
         assert_eq!(
-            (quiet_period.since(), quiet_period.first_served_at()),
+            (quiet_period.last_fault_at(), quiet_period.first_served_at()),
             (Some(at(10)), None)
         );
         quiet_period.on_served(at(11));
         quiet_period.mark_able_to_serve(at(20));
         assert_eq!(
-            (quiet_period.able_since(), quiet_period.first_served_at()),
+            (quiet_period.able_to_serve_since(), quiet_period.first_served_at()),
             (Some(at(20)), None)
         );
         assert_eq!(
-            quiet_period.since(),
+            quiet_period.last_fault_at(),
             Some(at(10)),
-            "a command is not a fault"
+            "an operator's command is not a fault"
         );
     }
 }

@@ -41,7 +41,7 @@ impl Cloud for FakeCloud {
     ) -> Result<InstanceStatus, CloudError> {
         let gone = self.0.borrow().clone()?;
         Ok(if gone.contains(machine_id) {
-            InstanceStatus::Gone
+            InstanceStatus::Stopped
         } else {
             InstanceStatus::Exists
         })

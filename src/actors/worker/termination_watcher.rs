@@ -174,7 +174,7 @@ impl Handler<Polled> for TerminationWatcher {
                 tracing::warn!("this machine may soon be paused or evicted");
                 self.announce(Termination::AtRisk);
             }
-            (announced, Some(Notice::Ends { within })) => {
+            (announced, Some(Notice::Termination { within })) => {
                 let deadline = Instant::now() + within;
                 if matches!(announced, Termination::Ends(previous) if distance_ms(previous, deadline) < DEADLINE_TOLERANCE_MS)
                 {
@@ -213,7 +213,7 @@ mod tests {
     impl Cloud for FakeCloud {
         async fn notice(&self) -> Result<Option<Notice>, CloudError> {
             Ok(match self.0.borrow().0.clone()? {
-                Some(Termination::Ends(deadline)) => Some(Notice::Ends {
+                Some(Termination::Ends(deadline)) => Some(Notice::Termination {
                     within: deadline.saturating_duration_since(Instant::now()),
                 }),
                 Some(Termination::AtRisk) => Some(Notice::AtRisk),

@@ -11,7 +11,7 @@ use tracing::{info, warn};
 use crate::control::machines::{MachineOptions, PoolSize};
 use crate::env::Env;
 use crate::env::cloud::detect::{self, DMI_PATH, Provider};
-use crate::env::cloud::shutdown::{SCHEDULE_PATH, WithShutdown, is_shutting_down};
+use crate::env::cloud::shutdown::{SCHEDULE_PATH, WithShutdownNotices, is_shutting_down};
 use crate::node::Node;
 use crate::resource::request::names;
 
@@ -117,7 +117,7 @@ impl CloudArgs {
         }
         if configured_id.is_none() {
             let (cloud, clock) = (env.cloud.clone(), env.clock.clone());
-            env.cloud = Rc::new(WithShutdown::new(cloud, clock, Path::new(SCHEDULE_PATH)));
+            env.cloud = Rc::new(WithShutdownNotices::new(cloud, clock, Path::new(SCHEDULE_PATH)));
         }
         Ok(configured_id.or(id))
     }

@@ -16,7 +16,7 @@ use crate::config::{self, ContainerPaths, ROOT, VOLUMES};
 use crate::description::{ContainerDescription, ImageConfig, MountSource, NamespaceChoice};
 use crate::error::{Context, StartError};
 use crate::inside::{self, Failure};
-use crate::keeper::{self, Answer, Processes, Request, Start};
+use crate::keeper::{self, Answer, PidNamespace, Request, Start};
 use crate::oci::Config;
 use crate::state::State;
 use crate::{helper, users};
@@ -102,10 +102,10 @@ impl Containers {
             command: self.command(directory, id, plan.runtime.as_deref()),
             processes: match &description.namespaces.pid {
                 // Another OCI runtime creates the namespace itself.
-                _ if plan.runtime.is_some() => Processes::Host,
-                NamespaceChoice::New => Processes::Own,
-                NamespaceChoice::Host => Processes::Host,
-                NamespaceChoice::Join(path) => Processes::Of(path.clone()),
+                _ if plan.runtime.is_some() => PidNamespace::Host,
+                NamespaceChoice::New => PidNamespace::Own,
+                NamespaceChoice::Host => PidNamespace::Host,
+                NamespaceChoice::Join(path) => PidNamespace::Of(path.clone()),
             },
             stdin: description.stdin,
             terminal: description.terminal,

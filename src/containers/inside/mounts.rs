@@ -24,8 +24,8 @@ use crate::oci::{Config, Mount};
 
 /// The devices in every container.
 const DEVICES: [&str; 6] = ["full", "null", "random", "tty", "urandom", "zero"];
-/// The links in `/dev`.
-const LINKS: [(&str, &str); 5] = [
+/// The symbolic links in `/dev`, as (name, target).
+const DEV_LINKS: [(&str, &str); 5] = [
     ("fd", "/proc/self/fd"),
     ("ptmx", "pts/ptmx"),
     ("stderr", "/proc/self/fd/2"),
@@ -33,13 +33,13 @@ const LINKS: [(&str, &str); 5] = [
     ("stdout", "/proc/self/fd/1"),
 ];
 /// The maximum number of dangling links that are followed to create their targets. The kernel has the same limit.
-const LINKS_MAX: u32 = 40;
+const DANGLING_LINKS_MAX: u32 = 40;
 /// The type of procfs in `statfs`.
 const PROC_MAGIC: u64 = 0x9fa0;
 
 /// What to create if a mount point is missing.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Create {
+enum CreateIfMissing {
     Nothing,
     File,
     Directory,
@@ -50,20 +50,20 @@ enum Create {
 fn open_or_create(
     root: &OwnedFd,
     path: &str,
-    create: Create,
+    create: CreateIfMissing,
     resolve: ResolveFlags,
 ) -> Result<OwnedFd, Errno> {
     let mut path = path.trim_matches('/').to_owned();
-    for _ in 0..LINKS_MAX {
+    for _ in 0..DANGLING_LINKS_MAX {
         let relative_path = if path.is_empty() { "." } else { &path };
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         match openat2(root, relative_path, flags, Mode::empty(), resolve) {
-            Err(Errno::NOENT) if create != Create::Nothing => {}
+            Err(Errno::NOENT) if create != CreateIfMissing::Nothing => {}
             opened => return opened,
         }
         let (parent_path, name) = path.rsplit_once('/').unwrap_or(("", &path));
-        let parent = open_or_create(root, parent_path, Create::Directory, resolve)?;
-        let created = if create == Create::Directory {
+        let parent = open_or_create(root, parent_path, CreateIfMissing::Directory, resolve)?;
+        let created = if create == CreateIfMissing::Directory {
             rustix::fs::mkdirat(&parent, name, Mode::from(0o755))
         } else {
             let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
@@ -90,7 +90,7 @@ fn open_or_create(
 fn open_mount_point(
     root: &OwnedFd,
     path: &str,
-    create: Create,
+    create: CreateIfMissing,
     resolve: ResolveFlags,
 ) -> io::Result<OwnedFd> {
     let mount_point = open_or_create(root, path, create, resolve)?;
@@ -109,7 +109,8 @@ fn within_root() -> ResolveFlags {
     ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS
 }
 
-/// Mounts everything that the configuration names, hides its masked paths and makes its read-only paths read-only.
+/// Mounts everything that the configuration names, creates the working directory and hides the masked paths. Makes the
+/// root read-only if the configuration asks for it.
 pub(super) fn mount_all(
     root: &OwnedFd,
     config: &Config,
@@ -140,7 +141,7 @@ pub(super) fn mount_all(
                 let target = open_mount_point(
                     root,
                     &mount.destination,
-                    Create::Directory,
+                    CreateIfMissing::Directory,
                     within_root() | link_flags,
                 );
                 attach(detached_mount, target.context(error_context)?).context(error_context)?;
@@ -151,7 +152,7 @@ pub(super) fn mount_all(
             }
         }
     }
-    open_or_create(root, &config.process.cwd, Create::Directory, within_root())
+    open_or_create(root, &config.process.cwd, CreateIfMissing::Directory, within_root())
         .context(|| format!("cannot make the working directory {:?}", config.process.cwd))?;
     mask_paths(root, config).context(|| "cannot hide the kernel's files".to_owned())?;
     if config.root.readonly {
@@ -171,7 +172,8 @@ fn is_image_volume(config: &Config, plan: &Plan, mount: &Mount) -> bool {
     images.any(|image| mount.source == volumes_dir.join(image.number.to_string()))
 }
 
-/// Creates a new file system of a kernel type. `options` are those of mount(8).
+/// Creates a kernel file system, such as `proc` or `tmpfs`, and returns its detached mount. `mount.options` are those
+/// of mount(8). `root_user` is the host uid of root in the container.
 fn new_file_system(kind: &str, mount: &Mount, root_user: u32) -> io::Result<OwnedFd> {
     let fs_context = fsopen(kind, FsOpenFlags::FSOPEN_CLOEXEC)?;
     let mut attributes = MountAttrFlags::empty();
@@ -224,9 +226,9 @@ fn bind_mount(root: &OwnedFd, mount: &Mount, user_namespace: Option<&OwnedFd>) -
     };
     change_mount(tree.as_fd(), change)?;
     let create = if is_directory(&tree)? {
-        Create::Directory
+        CreateIfMissing::Directory
     } else {
-        Create::File
+        CreateIfMissing::File
     };
     let target = open_mount_point(root, &mount.destination, create, within_root())?;
     Ok(attach(tree, target)?)
@@ -234,7 +236,7 @@ fn bind_mount(root: &OwnedFd, mount: &Mount, user_namespace: Option<&OwnedFd>) -
 
 /// Mounts the container's own cgroups, where programs read their limits.
 fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
-    let target = open_or_create(root, &mount.destination, Create::Directory, within_root())?;
+    let target = open_or_create(root, &mount.destination, CreateIfMissing::Directory, within_root())?;
     let new_mount = |kind: &str, options: &[&str]| {
         let all_options = mount
             .options
@@ -251,13 +253,13 @@ fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
         return Ok(attach(new_mount("cgroup2", &[])?, target)?);
     }
     // cgroup v1: create a directory for each controller, with the same name as on the host.
-    let writable = Mount {
+    let tmpfs_mount = Mount {
         options: ["nosuid", "nodev", "noexec", "mode=755"]
             .map(str::to_owned)
             .to_vec(),
         ..mount.clone()
     };
-    let tmpfs = new_file_system("tmpfs", &writable, 0)?;
+    let tmpfs = new_file_system("tmpfs", &tmpfs_mount, 0)?;
     for controller in ["cpu", "cpuacct", "memory", "pids"] {
         rustix::fs::mkdirat(&tmpfs, controller, Mode::from(0o755))?;
     }
@@ -272,7 +274,7 @@ fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
         )?;
         match new_mount("cgroup", &[controller]) {
             Ok(tree) => attach(tree, mount_point)?,
-            // The host has mounted this controller together with another controller, as in `cpu,cpuacct`.
+            // Skip a controller that the host has mounted together with another one, as in `cpu,cpuacct`.
             Err(error) if error.raw_os_error() == Some(Errno::BUSY.raw_os_error()) => {}
             Err(error) => return Err(error),
         }
@@ -286,9 +288,10 @@ fn mount_cgroups(root: &OwnedFd, mount: &Mount) -> io::Result<()> {
     )
 }
 
-/// A read-only mount of a device of the host: reading and writing the device still work, `chmod` and `chown` do not.
+/// Returns a read-only mount of a host device. The device can still be read and written, but `chmod` and `chown` fail.
 fn clone_host_device(name: &str) -> io::Result<OwnedFd> {
-    let device = clone_tree(&Path::new("/dev").join(name), false)?;
+    let recursive = false;
+    let device = clone_tree(&Path::new("/dev").join(name), recursive)?;
     let change = MountChange {
         read_only: true,
         no_set_user_id: true,
@@ -309,14 +312,14 @@ pub(crate) fn open_null_input() -> io::Result<OwnedFd> {
 
 /// Fills an empty `/dev`.
 fn populate_dev(root: &OwnedFd) -> io::Result<()> {
-    let dev = open_or_create(root, "dev", Create::Nothing, within_root())?;
+    let dev = open_or_create(root, "dev", CreateIfMissing::Nothing, within_root())?;
     for name in DEVICES {
         attach(
             clone_host_device(name)?,
-            open_or_create(&dev, name, Create::File, within_root())?,
+            open_or_create(&dev, name, CreateIfMissing::File, within_root())?,
         )?;
     }
-    for (name, target) in LINKS {
+    for (name, target) in DEV_LINKS {
         rustix::fs::symlinkat(target, &dev, name)?;
     }
     Ok(())
@@ -325,7 +328,7 @@ fn populate_dev(root: &OwnedFd) -> io::Result<()> {
 /// Mounts over the masked paths, which a container must not read.
 fn mask_paths(root: &OwnedFd, config: &Config) -> io::Result<()> {
     for path in &config.linux.masked_paths {
-        let masked_path = match open_or_create(root, path, Create::Nothing, within_root()) {
+        let masked_path = match open_or_create(root, path, CreateIfMissing::Nothing, within_root()) {
             Err(Errno::NOENT | Errno::NOTDIR) => continue,
             masked_path => masked_path?,
         };
@@ -373,10 +376,11 @@ pub(super) fn protect_readonly_paths(config: &Config) -> Result<(), Failure> {
             continue;
         }
         let remount_read_only = || -> io::Result<()> {
-            let tree = clone_tree(path, true)?;
+            let recursive = true;
+            let tree = clone_tree(path, recursive)?;
             let change = MountChange {
                 read_only: true,
-                recursive: true,
+                recursive,
                 ..MountChange::default()
             };
             change_mount(tree.as_fd(), change)?;

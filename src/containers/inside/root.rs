@@ -19,10 +19,10 @@ use super::{Context, Failure};
 use crate::bundle::{ImageVolume, LAYERS, Plan, UPPER, WORK};
 use crate::config::{ROOT, VOLUMES};
 
-/// The longest file that is read from an image to look up its users.
+/// The maximum number of bytes that are read from a file of an image, such as `/etc/passwd`.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Clones a mount without attaching it.
+/// Clones a mount without attaching it. If `recursive` is true, the mounts below it are cloned too.
 pub(crate) fn clone_tree(path: &Path, recursive: bool) -> Result<OwnedFd, Errno> {
     let mut flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
     flags.set(OpenTreeFlags::AT_RECURSIVE, recursive);
@@ -35,13 +35,13 @@ pub(crate) fn attach(mount: impl AsFd, target: impl AsFd) -> Result<(), Errno> {
     move_mount(mount, "", target, "", flags)
 }
 
-/// Opens a path as a reference (`O_PATH`).
+/// Opens a path with `O_PATH`. The descriptor identifies the file, but cannot read or write it.
 pub(crate) fn open_path(path: &Path) -> Result<OwnedFd, Errno> {
     rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())
 }
 
 /// Mounts the root and the volumes in the container's directory. These mounts exist only in this process's mount
-/// namespace and vanish with the container's last process.
+/// namespace and vanish with the container's last process. Returns the opened root.
 pub(super) fn mount(
     directory: &Path,
     plan: &Plan,
@@ -64,14 +64,14 @@ pub(super) fn mount(
             .context(|| format!("cannot shift the owners of layer {}", layer.display()))?;
         }
     }
-    let lower: Vec<String> = (0..plan.layers.len())
+    let lower_dirs: Vec<String> = (0..plan.layers.len())
         .rev()
         .map(|number| number.to_string())
         .collect();
     // The writable layer is deleted with the container, so it never needs to be synced to disk (`volatile`).
     let options = format!(
         "lowerdir={},upperdir=../{UPPER},workdir=../{WORK},volatile",
-        lower.join(":")
+        lower_dirs.join(":")
     );
     let flags = if plan.devices {
         MountFlags::empty()
@@ -91,7 +91,7 @@ pub(super) fn mount(
         let display_path = || volume.directory.join(&volume.path).display().to_string();
         let source = open_beneath(&volume.directory, &volume.path)
             .context(|| format!("cannot find {} within its volume", display_path()))?;
-        mount_at(&source, &target).context(|| format!("cannot show {}", display_path()))?;
+        bind_to_new_path(&source, &target).context(|| format!("cannot show {}", display_path()))?;
     }
     for image in &plan.images {
         mount_image(image, user_namespace).context(|| {
@@ -104,16 +104,16 @@ pub(super) fn mount(
     open_path(Path::new(ROOT)).context(|| "cannot open the root".to_owned())
 }
 
-/// Mounts an overlay. The paths in its options are relative to `folder`, because the kernel accepts at most one page
+/// Mounts an overlay. The paths in its options are relative to `base_dir`, because the kernel accepts at most one page
 /// of options and the names of 500 layers must fit.
 fn mount_overlay(
-    folder: &str,
+    base_dir: &str,
     mount_point: &Path,
     flags: MountFlags,
     options: String,
 ) -> std::io::Result<()> {
     let (mount_point, options) = (Path::new("..").join(mount_point), CString::new(options)?);
-    std::env::set_current_dir(folder)?;
+    std::env::set_current_dir(base_dir)?;
     rustix::mount::mount("overlay", mount_point, "overlay", flags, options.as_c_str())?;
     std::env::set_current_dir("..")
 }
@@ -124,7 +124,8 @@ fn mount_layer(
     mount_point: &Path,
     user_namespace: Option<&OwnedFd>,
 ) -> std::io::Result<()> {
-    let tree = clone_tree(layer, false)?;
+    let recursive = false;
+    let tree = clone_tree(layer, recursive)?;
     if let Some(user_namespace) = user_namespace {
         let change = MountChange {
             idmap_namespace: Some(user_namespace.as_fd()),
@@ -137,24 +138,24 @@ fn mount_layer(
 
 /// Mounts an image volume in the `VOLUMES` directory, as a read-only overlay of the image's layers.
 fn mount_image(image: &ImageVolume, user_namespace: Option<&OwnedFd>) -> std::io::Result<()> {
-    let name = |part: &str| format!("{}.{part}", image.number);
-    let create_directory = |part: &str| {
-        let path = Path::new(VOLUMES).join(name(part));
+    let dir_name = |suffix: &str| format!("{}.{suffix}", image.number);
+    let create_directory = |suffix: &str| {
+        let path = Path::new(VOLUMES).join(dir_name(suffix));
         fs::create_dir(&path).map(|()| path)
     };
     // The kernel requires at least two layers, so add an empty layer on top.
     create_directory("empty")?;
-    let mut options = format!("lowerdir={}", name("empty"));
+    let mut options = format!("lowerdir={}", dir_name("empty"));
     for (number, layer) in image.layers.iter().enumerate().rev() {
         let number = number.to_string();
         mount_layer(layer, &create_directory(&number)?, user_namespace)?;
-        options = format!("{options}:{}", name(&number));
+        options = format!("{options}:{}", dir_name(&number));
     }
     let overlay_path = create_directory("all")?;
     let flags = MountFlags::NODEV | MountFlags::RDONLY;
     mount_overlay(VOLUMES, &overlay_path, flags, options)?;
     let source = open_beneath(&overlay_path, &Path::new(".").join(&image.path))?;
-    mount_at(&source, &Path::new(VOLUMES).join(image.number.to_string()))
+    bind_to_new_path(&source, &Path::new(VOLUMES).join(image.number.to_string()))
 }
 
 /// Opens a path below a directory. Refuses links that lead out of the directory, even links created during the call.
@@ -170,8 +171,8 @@ fn open_beneath(directory: &Path, path: &Path) -> Result<OwnedFd, Errno> {
     )
 }
 
-/// Mounts an open file or directory on a new path.
-fn mount_at(source: &OwnedFd, target: &Path) -> std::io::Result<()> {
+/// Creates the mount point `target`, and bind-mounts an open file or directory on it.
+fn bind_to_new_path(source: &OwnedFd, target: &Path) -> std::io::Result<()> {
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC
         | OpenTreeFlags::AT_EMPTY_PATH
@@ -191,8 +192,8 @@ pub(super) fn is_directory(file: impl AsFd) -> Result<bool, Errno> {
     Ok(FileType::from_raw_mode(mode).is_dir())
 }
 
-/// Reads a small file from an image's layers; empty if the file does not exist. The highest layer that contains or
-/// deletes the file decides. Links are followed within one layer only.
+/// Reads a small file from an image's layers. Returns an empty string if the file does not exist. Only the highest
+/// layer that contains or deletes the file counts. Links are followed within one layer only.
 pub(crate) fn read_image_file(layers: &[PathBuf], path: &str) -> std::io::Result<String> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let flags = OFlags::PATH | OFlags::CLOEXEC;

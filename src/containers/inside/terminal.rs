@@ -19,7 +19,8 @@ use crate::wire::Wire;
 /// The group that may write to terminals (`tty`). It matches the `gid` mount option of `/dev/pts`.
 const TTY_GROUP: u32 = 5;
 
-/// Creates a terminal that a user owns. Returns the master side and the program's side.
+/// Creates a terminal that belongs to the uid `owner`. Returns its master side and its slave side, which the program
+/// uses. `root_user` is the id of root in the container as this process sees it, and is added to the `tty` group's id.
 pub(super) fn open(owner: u32, root_user: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let flags = OFlags::RDWR | OFlags::NOCTTY;
     let master = open_without_links("/dev/pts/ptmx", flags, Mode::empty())?;
@@ -31,7 +32,8 @@ pub(super) fn open(owner: u32, root_user: u32) -> io::Result<(OwnedFd, OwnedFd)>
     Ok((master, slave))
 }
 
-/// Replaces this process's standard files by a new terminal and sends the master side to the keeper.
+/// Creates a terminal and makes it this process's controlling terminal and its standard input, output and error. Sends
+/// the master side to the keeper.
 pub(super) fn make_controlling(owner: u32, root_user: u32, wire: &Wire) -> Result<(), Failure> {
     let set_up = || -> io::Result<()> {
         let (master, slave) = open(owner, root_user)?;

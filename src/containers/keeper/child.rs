@@ -16,8 +16,8 @@ use rustix::net::{AddressFamily, SendFlags, SocketFlags, SocketType};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use rustix::thread::{UnshareFlags, move_into_link_name_space};
 
-use super::log::{Lines, Log};
-use super::{Answer, PID_FILE, Processes, RUNTIME_LOG, Start, answer};
+use super::log::{LineBuffer, Log};
+use super::{Answer, PID_FILE, PidNamespace, RUNTIME_LOG, Start, answer};
 use crate::bundle::{self, Running, STDIN};
 use crate::inside::Failure;
 use crate::processes::{Process, kill_stopped_children};
@@ -25,8 +25,8 @@ use crate::wire::Wire;
 
 /// The number of bytes copied at once: the capacity of a pipe.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The maximum number of chunks copied after a container has ended. That is more than the largest pipe that users can
-/// create (1 MiB).
+/// The maximum number of chunks copied after a container has ended. Together, these chunks hold more than the largest
+/// pipe that users can create (1 MiB).
 const LAST_CHUNKS_MAX: usize = 32;
 /// How long the keeper waits for a child that a signal stopped before `exec`. The keeper is blocked during this time.
 const STOPPED_CHILD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -61,8 +61,8 @@ impl Stream {
 struct Output {
     stream: Stream,
     file: OwnedFd,
-    lines: Lines,
-    watchers: Vec<OwnedFd>,
+    lines: LineBuffer,
+    attached_clients: Vec<OwnedFd>,
 }
 
 #[derive(Debug)]
@@ -72,16 +72,17 @@ pub(super) struct Child {
     process: Process,
     /// Readable once the process has ended.
     pub(super) pidfd: OwnedFd,
-    /// The connection to the process until it executes the command.
+    /// The connection on which the process sends reports, until it executes the command.
     pub(super) reports: Option<Wire>,
     /// The client that waits for the start.
     pub(super) client: Option<Wire>,
     /// The clients that wait for the container's end. Their connections close when this `Child` is dropped.
     pub(super) waiters: Vec<Wire>,
+    /// Why the start failed. The client is told when the process has ended.
     pub(super) failure: Option<Failure>,
     /// Whether an earlier keeper started the container.
     pub(super) is_adopted: bool,
-    /// The process is another OCI runtime that has not exited yet.
+    /// Whether the process is an external OCI runtime that has not exited yet.
     pub(super) is_runtime: bool,
     outputs: Vec<Output>,
     log: Option<Log>,
@@ -106,7 +107,8 @@ fn create_pipe(path: &Path) -> io::Result<OwnedFd> {
 }
 
 impl Child {
-    /// Starts a process. Returns its pid and its record.
+    /// Starts a process. Returns its pid and its record. `files` are the process's standard output and error. If
+    /// `files` is empty, the output goes to the container's log.
     pub(super) fn start(
         start: Start,
         files: Vec<OwnedFd>,
@@ -147,12 +149,12 @@ impl Child {
         } else {
             remote_end.into()
         };
-        let child = spawn(&start, own_pid_namespace, [stdin, stdout, stderr])?;
-        let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
+        let os_child = spawn(&start, own_pid_namespace, [stdin, stdout, stderr])?;
+        let pid = i32::try_from(os_child.id()).map_err(io::Error::other)?;
         let child = Self {
             directory: start.directory,
             process: Process::of(pid).ok_or(io::ErrorKind::NotFound)?,
-            pidfd: pidfd_open(Pid::from_child(&child), PidfdFlags::empty())?,
+            pidfd: pidfd_open(Pid::from_child(&os_child), PidfdFlags::empty())?,
             reports: Some(reports).filter(|_| !start.is_runtime),
             client: None,
             waiters: Vec::new(),
@@ -208,11 +210,11 @@ impl Child {
     }
 
     pub(super) fn kill(&self) {
-        // A process that has ended is no error.
+        // Ignore the error: the process may have ended already.
         let _ = pidfd_send_signal(&self.pidfd, Signal::KILL);
     }
 
-    /// The command was executed: writes `process.json`, then answers the client.
+    /// Called when the command has been executed. Writes `process.json`, then answers the client.
     pub(super) fn mark_running(&mut self) {
         let record_start = || -> io::Result<Running> {
             let running = Running {
@@ -247,8 +249,8 @@ impl Child {
             .iter()
             .position(|output| output.stream == stream)?;
         match self.outputs[index].copy_output(self.log.as_mut()) {
-            Copied::Some | Copied::Nothing => None,
-            Copied::End => {
+            CopyOutcome::Data | CopyOutcome::NoData => None,
+            CopyOutcome::EndOfFile => {
                 let mut output = self.outputs.remove(index);
                 output.finish(self.log.as_mut());
                 Some(output.file)
@@ -256,12 +258,12 @@ impl Child {
         }
     }
 
-    /// Copies the rest of the output after the container's end. In the host's pid namespace other processes of the
-    /// container may still write: their further output is lost.
+    /// Copies the rest of the output after the container's end. If the container uses the host's pid namespace, some of
+    /// its processes may still be writing. Their further output is lost.
     pub(super) fn finish_output(&mut self) {
         for mut output in std::mem::take(&mut self.outputs) {
             for _ in 0..LAST_CHUNKS_MAX {
-                if output.copy_output(self.log.as_mut()) != Copied::Some {
+                if output.copy_output(self.log.as_mut()) != CopyOutcome::Data {
                     break;
                 }
             }
@@ -270,7 +272,8 @@ impl Child {
     }
 
     /// Attaches a client. Returns how many outputs there are, and the client's files: one for each output, then the
-    /// input or the terminal if there is one.
+    /// input or the terminal if there is one. If `last_input` is true, the container's input ends when this client
+    /// closes it.
     pub(super) fn attach(&mut self, last_input: bool) -> io::Result<(usize, Vec<OwnedFd>)> {
         let mut files = Vec::new();
         for output in &mut self.outputs {
@@ -280,7 +283,7 @@ impl Child {
                 SocketFlags::CLOEXEC,
                 None,
             )?;
-            output.watchers.push(local_end);
+            output.attached_clients.push(local_end);
             files.push(remote_end);
         }
         let outputs = files.len();
@@ -297,7 +300,7 @@ impl Child {
 
     /// Called when an external OCI runtime has exited. Reads the pid of the container's first process from the runtime's
     /// pid file. If the runtime failed, reads the reason from the runtime's log.
-    pub(super) fn take_process_of_runtime(&mut self, code: Option<i32>) -> Result<i32, Failure> {
+    pub(super) fn take_over_from_runtime(&mut self, code: Option<i32>) -> Result<i32, Failure> {
         if code != Some(0) {
             let log = fs::read_to_string(self.directory.join(RUNTIME_LOG)).unwrap_or_default();
             let reason = log.lines().last().unwrap_or("it does not say why");
@@ -318,8 +321,8 @@ impl Child {
     }
 }
 
-/// Starts the process in its pid namespace. Only child processes enter a pid namespace, so this thread switches to it
-/// before the start and switches back afterwards.
+/// Starts the process in its pid namespace. A thread cannot change its own pid namespace, only that of its future
+/// children. So this thread selects the namespace before the start, and selects the keeper's own again afterwards.
 fn spawn(
     start: &Start,
     own_pid_namespace: &OwnedFd,
@@ -331,22 +334,22 @@ fn spawn(
         .args(&start.command[1..])
         .env_clear()
         .current_dir("/");
-    // Other OCI runtimes need `PATH` to find their helper programs.
+    // External OCI runtimes need `PATH` to find their helper programs.
     command.env(
         "PATH",
         "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     );
     command.stdin(stdin).stdout(stdout).stderr(stderr);
     match &start.processes {
-        Processes::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
-        Processes::Of(path) => {
+        PidNamespace::Own => kagero_system_calls::enter_new_namespaces(UnshareFlags::NEWPID)?,
+        PidNamespace::Of(path) => {
             return spawn_in_shared_namespace(
                 &mut command,
                 &fs::File::open(path)?,
                 own_pid_namespace,
             );
         }
-        Processes::Host => return command.spawn(),
+        PidNamespace::Host => return command.spawn(),
     }
     let child = command.spawn();
     move_into_link_name_space(own_pid_namespace.as_fd(), None)?;
@@ -360,15 +363,16 @@ fn spawn_in_shared_namespace(
     pid_namespace: &fs::File,
     own_pid_namespace: &OwnedFd,
 ) -> io::Result<std::process::Child> {
-    let thread = fs::canonicalize("/proc/thread-self")?;
+    let thread_path = fs::canonicalize("/proc/thread-self")?;
     // Until exec, the child has this process' command line.
     let command_line = fs::read("/proc/self/cmdline")?;
     std::thread::scope(|scope| -> io::Result<std::process::Child> {
-        let (_starting, started) = mpsc::channel::<()>();
+        // The sender is dropped when this closure returns, which ends the second thread.
+        let (_sender, receiver) = mpsc::channel::<()>();
         // Start the thread first: the kernel refuses new threads once children would get another pid namespace.
         std::thread::Builder::new().spawn_scoped(scope, move || {
-            while started.recv_timeout(STOPPED_CHILD_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-                kill_stopped_children(&thread, &command_line);
+            while receiver.recv_timeout(STOPPED_CHILD_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
+                kill_stopped_children(&thread_path, &command_line);
             }
         })?;
         move_into_link_name_space(pid_namespace.as_fd(), None)?;
@@ -379,10 +383,10 @@ fn spawn_in_shared_namespace(
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Copied {
-    Some,
-    Nothing,
-    End,
+enum CopyOutcome {
+    Data,
+    NoData,
+    EndOfFile,
 }
 
 impl Output {
@@ -390,25 +394,25 @@ impl Output {
         Self {
             stream,
             file,
-            lines: Lines {
+            lines: LineBuffer {
                 unfinished: Vec::new(),
             },
-            watchers: Vec::new(),
+            attached_clients: Vec::new(),
         }
     }
 
-    fn copy_output(&mut self, log: Option<&mut Log>) -> Copied {
+    fn copy_output(&mut self, log: Option<&mut Log>) -> CopyOutcome {
         if self.stream == Stream::Terminal
-            && let Some(copied) = why_unreadable(&self.file)
+            && let Some(outcome) = why_unreadable(&self.file)
         {
-            return copied;
+            return outcome;
         }
         let mut bytes = vec![0; CHUNK_BYTES];
         let length = match rustix::io::read(&self.file, &mut bytes) {
-            Ok(0) | Err(Errno::IO) => return Copied::End, // EIO: no process has the terminal open
+            Ok(0) | Err(Errno::IO) => return CopyOutcome::EndOfFile, // EIO: no process has the terminal open
             Ok(length) => length,
-            Err(Errno::AGAIN | Errno::INTR) => return Copied::Nothing,
-            Err(_) => return Copied::End,
+            Err(Errno::AGAIN | Errno::INTR) => return CopyOutcome::NoData,
+            Err(_) => return CopyOutcome::EndOfFile,
         };
         let chunk = &bytes[..length];
         if let Some(log) = log {
@@ -419,9 +423,9 @@ impl Output {
         }
         // A container never waits for an attached client: one that reads too slowly is disconnected.
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-        self.watchers
-            .retain(|watcher| rustix::net::send(watcher, chunk, flags) == Ok(chunk.len()));
-        Copied::Some
+        self.attached_clients
+            .retain(|client| rustix::net::send(client, chunk, flags) == Ok(chunk.len()));
+        CopyOutcome::Data
     }
 
     fn finish(&mut self, log: Option<&mut Log>) {
@@ -436,10 +440,10 @@ impl Output {
 /// Returns why a terminal cannot be read now, or `None` if a read would not block. Terminals are not opened as
 /// non-blocking, because attached clients share the file. A terminal that no process has open is not read either: a
 /// program could open it again at that moment, and the read would block the keeper.
-fn why_unreadable(file: &OwnedFd) -> Option<Copied> {
+fn why_unreadable(file: &OwnedFd) -> Option<CopyOutcome> {
     let mut poll_fds = [PollFd::new(file, PollFlags::IN)];
     if rustix::event::poll(&mut poll_fds, Some(&Timespec::default())).is_err() {
-        return Some(Copied::Nothing);
+        return Some(CopyOutcome::NoData);
     }
     let events = poll_fds[0].revents();
     if events.contains(PollFlags::IN) {
@@ -447,8 +451,8 @@ fn why_unreadable(file: &OwnedFd) -> Option<Copied> {
     }
     let is_closed = events.intersects(PollFlags::HUP | PollFlags::ERR);
     Some(if is_closed {
-        Copied::End
+        CopyOutcome::EndOfFile
     } else {
-        Copied::Nothing
+        CopyOutcome::NoData
     })
 }

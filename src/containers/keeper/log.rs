@@ -1,7 +1,8 @@
 //! A container's log in Kubernetes' own format: `2026-12-19T17:39:48.123456789Z stdout F text`, one entry per line.
 //!
 //! `F` marks the end of a line. `P` marks a partial line: one that is longer than [`PART_BYTES_MAX`] or has no final
-//! newline. So readers can reconstruct the exact output (CRI's `runtimeservice` and the kubelet's `logs.go`).
+//! newline. With these tags, readers can reconstruct the exact output. The format is that of CRI and of the kubelet's
+//! `logs.go`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -14,25 +15,25 @@ const PART_BYTES_MAX: usize = 16 << 10;
 /// At this size the log is renamed to `log.1`, replacing an older one. This is the kubelet's `containerLogMaxSize`.
 const FILE_BYTES_MAX: u64 = 10 << 20;
 
-/// One of a container's outputs, with the line that has not ended yet.
+/// Turns one of a container's outputs into log entries, and buffers the line that has not ended yet.
 #[derive(Debug, Default)]
-pub(super) struct Lines {
+pub(super) struct LineBuffer {
     pub(super) unfinished: Vec<u8>,
 }
 
-impl Lines {
+impl LineBuffer {
     /// Appends entries for these bytes to `entries`.
-    pub(super) fn push(&mut self, name: &str, bytes: &[u8], now: Timestamp, entries: &mut Vec<u8>) {
+    pub(super) fn push(&mut self, stream: &str, bytes: &[u8], now: Timestamp, entries: &mut Vec<u8>) {
         // Format the time only once. `bytes` may hold 65,536 empty lines, and all other containers wait for this call.
-        let prefix = prefix(name, now);
+        let prefix = prefix(stream, now);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.unfinished.extend_from_slice(piece);
             while self.unfinished.len() > PART_BYTES_MAX {
                 let rest = self.unfinished.split_off(PART_BYTES_MAX);
-                let is_end = rest == b"\n";
-                let tag = if is_end { "F" } else { "P" };
+                let ends_line = rest == b"\n";
+                let tag = if ends_line { "F" } else { "P" };
                 append_entry(&prefix, tag, &self.unfinished, entries);
-                self.unfinished = if is_end { Vec::new() } else { rest };
+                self.unfinished = if ends_line { Vec::new() } else { rest };
             }
             if let Some(line) = self.unfinished.strip_suffix(b"\n") {
                 append_entry(&prefix, "F", line, entries);
@@ -46,17 +47,17 @@ impl Lines {
     }
 
     /// Appends the last line, which has no line break.
-    pub(super) fn finish(&mut self, name: &str, now: Timestamp, entries: &mut Vec<u8>) {
+    pub(super) fn finish(&mut self, stream: &str, now: Timestamp, entries: &mut Vec<u8>) {
         let unfinished = std::mem::take(&mut self.unfinished);
         if !unfinished.is_empty() {
-            append_entry(&prefix(name, now), "P", &unfinished, entries);
+            append_entry(&prefix(stream, now), "P", &unfinished, entries);
         }
     }
 }
 
 /// The prefix of an entry: the time and the name of the output.
-fn prefix(name: &str, now: Timestamp) -> String {
-    format!("{now:.9} {name} ")
+fn prefix(stream: &str, now: Timestamp) -> String {
+    format!("{now:.9} {stream} ")
 }
 
 fn append_entry(prefix: &str, tag: &str, text: &[u8], entries: &mut Vec<u8>) {
@@ -76,7 +77,8 @@ pub(super) struct Log {
     lost_bytes: u64,
 }
 
-fn open(path: &Path) -> io::Result<(File, u64)> {
+/// Returns the file and its current length.
+fn open_for_append(path: &Path) -> io::Result<(File, u64)> {
     let file = OpenOptions::new().create(true).append(true).open(path)?;
     let length = file.metadata()?.len();
     Ok((file, length))
@@ -85,7 +87,7 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
 impl Log {
     /// Opens a log for appending.
     pub(super) fn open(path: PathBuf) -> io::Result<Self> {
-        let (file, length) = open(&path)?;
+        let (file, length) = open_for_append(&path)?;
         Ok(Self {
             path,
             file,
@@ -124,14 +126,14 @@ impl Log {
 
     /// Starts a new file. If that fails, the old file keeps growing.
     fn rotate(&mut self) {
-        let older = self.path.with_extension("1");
-        if fs::rename(&self.path, &older).is_err() {
+        let rotated_path = self.path.with_extension("1");
+        if fs::rename(&self.path, &rotated_path).is_err() {
             return;
         }
-        match open(&self.path) {
+        match open_for_append(&self.path) {
             Ok((file, length)) => (self.file, self.length) = (file, length),
             // Rename the file back, because readers expect the current log under this name.
-            Err(_) => drop(fs::rename(&older, &self.path)),
+            Err(_) => drop(fs::rename(&rotated_path, &self.path)),
         }
     }
 }
@@ -141,7 +143,7 @@ mod tests {
     use super::*;
 
     fn entries(pieces: &[&[u8]]) -> Vec<String> {
-        let mut lines = Lines::default();
+        let mut lines = LineBuffer::default();
         let mut entries = Vec::new();
         let now = Timestamp::UNIX_EPOCH;
         for piece in pieces {
@@ -166,13 +168,13 @@ mod tests {
 
     #[test]
     fn long_lines_are_split_into_partial_entries() {
-        let long = vec![b'x'; PART_BYTES_MAX];
-        let exact = [long.as_slice(), b"\n"].concat();
-        let full = format!("F {}", "x".repeat(PART_BYTES_MAX));
-        assert_eq!(entries(&[&exact]), std::slice::from_ref(&full));
-        assert_eq!(entries(&[&long, b"\n"]), [full]);
-        let part = format!("P {}", "x".repeat(PART_BYTES_MAX));
-        assert_eq!(entries(&[&long, b"y\n"]), [part, "F y".to_owned()]);
+        let longest_text = vec![b'x'; PART_BYTES_MAX];
+        let longest_line = [longest_text.as_slice(), b"\n"].concat();
+        let full_entry = format!("F {}", "x".repeat(PART_BYTES_MAX));
+        assert_eq!(entries(&[&longest_line]), std::slice::from_ref(&full_entry));
+        assert_eq!(entries(&[&longest_text, b"\n"]), [full_entry]);
+        let partial_entry = format!("P {}", "x".repeat(PART_BYTES_MAX));
+        assert_eq!(entries(&[&longest_text, b"y\n"]), [partial_entry, "F y".to_owned()]);
     }
 
     /// Regression test: the time was formatted for each line, so a container that printed only newlines delayed the
@@ -183,15 +185,15 @@ mod tests {
         let lines = vec![b'\n'; 64 << 10];
         let shortest_time = |work: &dyn Fn()| {
             let times = (0..5).map(|_| {
-                let began = std::time::Instant::now();
+                let start = std::time::Instant::now();
                 work();
-                began.elapsed()
+                start.elapsed()
             });
             times.min()
         };
         let push_time = shortest_time(&|| {
             let mut entries = Vec::new();
-            Lines::default().push("stdout", &lines, now, &mut entries);
+            LineBuffer::default().push("stdout", &lines, now, &mut entries);
             assert!(entries.ends_with(b" stdout F \n"));
         });
         let format_time = shortest_time(&|| lines.iter().for_each(|_| drop(format!("{now:.9}"))));

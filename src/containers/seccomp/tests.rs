@@ -3,13 +3,22 @@
 use super::*;
 
 const X86_64_AUDIT: u32 = 0xc000_003e;
+const X86_AUDIT: u32 = 0x4000_0003;
+/// An architecture that no profile names.
+const S390X_AUDIT: u32 = 0x8000_0016;
+const AF_INET: u64 = 2;
+const SIGCHLD: u64 = 0x11;
+const CLONE_NEWUSER: u64 = 0x1000_0000;
+const PER_LINUX32: u64 = 0x8;
+const ADDR_NO_RANDOMIZE: u64 = 0x4_0000;
+/// The filter's answer that makes a system call fail with an errno.
 const ERROR: fn(u32) -> u32 = |errno| RETURN_ERROR | errno;
 
 /// The filter's answer to a system call.
-fn run(program: &[Instruction], audit: u32, number: u32, arguments: [u64; 2]) -> u32 {
+fn run(program: &[Instruction], audit_arch: u32, number: u32, arguments: [u64; 2]) -> u32 {
     let load = |offset: u32| match offset {
         NUMBER_OFFSET => number,
-        ARCHITECTURE_OFFSET => audit,
+        ARCHITECTURE_OFFSET => audit_arch,
         offset => {
             let argument = arguments[((offset - ARGUMENTS_OFFSET) / 8) as usize];
             (if offset % 8 == 0 {
@@ -19,44 +28,45 @@ fn run(program: &[Instruction], audit: u32, number: u32, arguments: [u64; 2]) ->
             }) as u32
         }
     };
-    let (mut counter, mut value) = (0, 0);
+    let (mut program_counter, mut accumulator) = (0, 0);
     loop {
-        let step = program[counter];
-        counter += 1;
+        let current = program[program_counter];
+        program_counter += 1;
         let jump = |is_true: bool| {
             usize::from(if is_true {
-                step.jump_true
+                current.jump_true
             } else {
-                step.jump_false
+                current.jump_false
             })
         };
-        match step.code {
-            LOAD => value = load(step.operand),
-            AND => value &= step.operand,
-            JUMP => counter += step.operand as usize,
-            IF_EQUAL => counter += jump(value == step.operand),
-            IF_GREATER => counter += jump(value > step.operand),
-            IF_AT_LEAST => counter += jump(value >= step.operand),
-            RETURN => return step.operand,
+        match current.code {
+            LOAD => accumulator = load(current.operand),
+            AND => accumulator &= current.operand,
+            JUMP => program_counter += current.operand as usize,
+            IF_EQUAL => program_counter += jump(accumulator == current.operand),
+            IF_GREATER => program_counter += jump(accumulator > current.operand),
+            IF_AT_LEAST => program_counter += jump(accumulator >= current.operand),
+            RETURN => return current.operand,
             other => panic!("{other:#x}"),
         }
     }
 }
 
-fn number(name: &str) -> u32 {
+fn call_number(name: &str) -> u32 {
     parse_table(X86_64)
-        .find(|(_, known)| *known == name)
+        .find(|(_, listed_name)| *listed_name == name)
         .unwrap()
         .0
 }
 
 #[test]
 fn the_default_profile_refuses_dangerous_calls() {
-    let capabilities = crate::capabilities::granted(false, &[], &[]).unwrap();
+    let privileged = false;
+    let capabilities = crate::capabilities::granted(privileged, &[], &[]).unwrap();
     let mut profile = default_profile(&capabilities);
     profile.architectures = vec!["SCMP_ARCH_X86_64".to_owned(), "SCMP_ARCH_X86".to_owned()];
     let program = compile(&profile).unwrap();
-    let call = |name, argument| run(&program, X86_64_AUDIT, number(name), [argument, 0]);
+    let call = |name, argument| run(&program, X86_64_AUDIT, call_number(name), [argument, 0]);
     for name in [
         "read", "execve", "openat", "futex", "chroot", "ptrace", "mseal",
     ] {
@@ -73,45 +83,45 @@ fn the_default_profile_refuses_dangerous_calls() {
     ] {
         assert_eq!(call(name, 0), ERROR(EPERM), "{name}");
     }
-    assert_eq!(call("clone", 0x11), ALLOW);
-    assert_eq!(call("clone", 0x1000_0011), ERROR(EPERM), "CLONE_NEWUSER");
+    assert_eq!(call("clone", SIGCHLD), ALLOW);
+    assert_eq!(call("clone", CLONE_NEWUSER | SIGCHLD), ERROR(EPERM));
     assert_eq!(call("clone3", 0), ERROR(ENOSYS));
-    assert_eq!(call("socket", 2), ALLOW);
+    assert_eq!(call("socket", AF_INET), ALLOW);
     assert_eq!(call("socket", AF_VSOCK), ERROR(EPERM));
     assert_eq!(call("socket", (1 << 32) + AF_VSOCK), ERROR(EPERM));
-    assert_eq!(call("personality", 0x8), ALLOW);
+    assert_eq!(call("personality", PER_LINUX32), ALLOW);
     assert_eq!(
-        call("personality", 0x004_0000),
+        call("personality", ADDR_NO_RANDOMIZE),
         ERROR(EPERM),
         "address randomization cannot be disabled"
     );
     assert_eq!(run(&program, X86_64_AUDIT, 9_999, [0, 0]), ERROR(ENOSYS));
     assert_eq!(
-        run(&program, 0x4000_0003, 3, [0, 0]),
+        run(&program, X86_AUDIT, 3, [0, 0]),
         ALLOW,
         "a 32-bit program may call read"
     );
     assert_eq!(
-        run(&program, 0x4000_0003, 21, [0, 0]),
+        run(&program, X86_AUDIT, 21, [0, 0]),
         ERROR(EPERM),
         "a 32-bit program may not call mount"
     );
-    assert_eq!(run(&program, 0x8000_0016, 0, [0, 0]), KILL_PROCESS);
+    assert_eq!(run(&program, S390X_AUDIT, 0, [0, 0]), KILL_PROCESS);
 }
 
 #[test]
 fn capabilities_allow_their_system_calls() {
     let compile_with =
         |capability: &str| compile(&default_profile(&[capability.to_owned()])).unwrap();
-    let admin = compile_with("CAP_SYS_ADMIN");
-    let call = |name| run(&admin, X86_64_AUDIT, number(name), [0x1000_0000, 0]);
+    let admin_filter = compile_with("CAP_SYS_ADMIN");
+    let call = |name| run(&admin_filter, X86_64_AUDIT, call_number(name), [CLONE_NEWUSER, 0]);
     for name in ["mount", "clone", "clone3", "bpf"] {
         assert_eq!(call(name), ALLOW, "{name}");
     }
     assert_eq!(call("keyctl"), ERROR(EPERM));
-    let clock = compile_with("CAP_SYS_TIME");
+    let time_filter = compile_with("CAP_SYS_TIME");
     assert_eq!(
-        run(&clock, X86_64_AUDIT, number("settimeofday"), [0, 0]),
+        run(&time_filter, X86_64_AUDIT, call_number("settimeofday"), [0, 0]),
         ALLOW
     );
 }

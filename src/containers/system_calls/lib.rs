@@ -21,7 +21,7 @@ fn to_io_result(result: libc::c_long) -> io::Result<()> {
     }
 }
 
-/// Marks every file but the standard three as closed on exec (`close_range`, Linux 5.11).
+/// Marks all file descriptors except standard input, output and error as close-on-exec (`close_range`, Linux 5.11).
 ///
 /// An inherited open directory is a way out of a container (CVE-2024-21626).
 pub fn close_other_files_on_exec() -> io::Result<()> {
@@ -40,7 +40,7 @@ pub fn close_other_files_on_exec() -> io::Result<()> {
 #[repr(C)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Instruction {
-    /// What it does.
+    /// The opcode.
     pub code: u16,
     /// Instructions to skip if a condition is true.
     pub jump_true: u8,
@@ -50,6 +50,7 @@ pub struct Instruction {
     pub operand: u32,
 }
 
+/// The kernel's `struct sock_fprog`.
 #[repr(C)]
 struct Program {
     length: libc::c_ushort,
@@ -81,7 +82,7 @@ pub fn filter_system_calls(program: &[Instruction]) -> io::Result<()> {
 
 /// The kernel's `union bpf_attr` for [`libc::SYS_bpf`]'s command to load a program, up to the last field that is used.
 #[repr(C)]
-struct LoadProgram {
+struct BpfLoadArgs {
     kind: u32,
     length: u32,
     instructions: u64,
@@ -95,23 +96,23 @@ struct LoadProgram {
 
 /// The kernel's `union bpf_attr` for the command that attaches a program.
 #[repr(C)]
-struct AttachProgram {
+struct BpfAttachArgs {
     target: u32,
     program: u32,
     kind: u32,
     flags: u32,
 }
 
-/// Lets a program decide which devices the processes of a cgroup (version 2) open and make (`bpf`, Linux 4.15). Each
-/// instruction is the kernel's `struct bpf_insn` as a number.
+/// Attaches a BPF program to a cgroup (version 2). The program decides which devices the cgroup's processes may open
+/// and create (`bpf`, Linux 4.15). Each instruction is the kernel's `struct bpf_insn` as a number.
 pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()> {
     const LOAD: libc::c_int = 5; // BPF_PROG_LOAD
     const ATTACH: libc::c_int = 8; // BPF_PROG_ATTACH
-    const KIND: u32 = 15; // BPF_PROG_TYPE_CGROUP_DEVICE
+    const PROGRAM_TYPE: u32 = 15; // BPF_PROG_TYPE_CGROUP_DEVICE
     const ATTACH_TYPE: u32 = 6; // BPF_CGROUP_DEVICE
     const ALLOW_MULTI: u32 = 2; // BPF_F_ALLOW_MULTI: parent cgroups may have programs too
-    let load = LoadProgram {
-        kind: KIND,
+    let load = BpfLoadArgs {
+        kind: PROGRAM_TYPE,
         length: u32::try_from(program.len()).map_err(io::Error::other)?,
         instructions: program.as_ptr() as u64,
         licence: c"Apache-2.0".as_ptr() as u64,
@@ -121,14 +122,14 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
         kernel_version: 0,
         flags: 0,
     };
-    // SAFETY: the kernel reads the given size of the description, and through it `length` instructions and a string.
+    // SAFETY: the kernel reads `load`, and through its pointers `length` instructions and the licence string.
     // All of them outlive the call. The kernel verifies the program before it accepts it.
     let program_fd = unsafe {
         libc::syscall(
             libc::SYS_bpf,
             LOAD,
             &raw const load,
-            size_of::<LoadProgram>(),
+            size_of::<BpfLoadArgs>(),
         )
     };
     let Some(program_fd) = i32::try_from(program_fd).ok().filter(|file| *file >= 0) else {
@@ -136,19 +137,19 @@ pub fn filter_devices(cgroup: BorrowedFd<'_>, program: &[u64]) -> io::Result<()>
     };
     // SAFETY: the kernel has just created this file descriptor, and nothing else owns it.
     let program_fd = unsafe { OwnedFd::from_raw_fd(program_fd) };
-    let attach = AttachProgram {
+    let attach = BpfAttachArgs {
         target: cgroup.as_raw_fd().unsigned_abs(),
         program: program_fd.as_raw_fd().unsigned_abs(),
         kind: ATTACH_TYPE,
         flags: ALLOW_MULTI,
     };
-    // SAFETY: the kernel reads the given size of the description, which outlives the call.
+    // SAFETY: the kernel reads only `attach`, which outlives the call.
     to_io_result(unsafe {
         libc::syscall(
             libc::SYS_bpf,
             ATTACH,
             &raw const attach,
-            size_of::<AttachProgram>(),
+            size_of::<BpfAttachArgs>(),
         )
     })
 }
@@ -168,7 +169,7 @@ pub struct MountChange<'a> {
     pub no_set_user_id: bool,
     /// Nothing on it can be executed.
     pub no_execute: bool,
-    /// Owners appear as this user namespace maps them. Possible only before the mount is attached.
+    /// File owners are mapped through this user namespace. This can be set only before the mount is attached.
     pub idmap_namespace: Option<BorrowedFd<'a>>,
     /// The mounts below it change too.
     pub recursive: bool,
@@ -234,7 +235,7 @@ pub fn auto_reap_children() -> io::Result<()> {
 
 /// Makes the command start a new session, with its standard input as the controlling terminal.
 pub fn give_terminal(command: &mut Command) {
-    // SAFETY: between fork and exec there are two system calls, and nothing is allocated.
+    // SAFETY: between fork and exec, the closure only makes two system calls and allocates nothing.
     unsafe {
         command.pre_exec(|| {
             rustix::process::setsid()?;
@@ -244,9 +245,9 @@ pub fn give_terminal(command: &mut Command) {
     }
 }
 
-/// The command is killed when the thread that started it ends.
+/// Makes the kernel kill the command's process when the thread that started it ends.
 pub fn kill_on_parent_exit(command: &mut Command) {
-    // SAFETY: between fork and exec there is one system call, and nothing is allocated.
+    // SAFETY: between fork and exec, the closure only makes one system call and allocates nothing.
     unsafe {
         command.pre_exec(|| {
             let kill = Some(rustix::process::Signal::KILL);

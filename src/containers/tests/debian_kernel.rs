@@ -1,4 +1,5 @@
-//! Tests that need a kernel with AppArmor and only cgroup v2: `tests/debian-kernel PROGRAM --ignored debian_kernel`.
+//! Tests that need a kernel with AppArmor and only cgroup v2. Run them with
+//! `tests/debian-kernel PROGRAM --ignored debian_kernel`, where `PROGRAM` is this test's binary.
 
 #![allow(clippy::unwrap_used, reason = "all of this is test code")]
 
@@ -18,7 +19,7 @@ mod debian_kernel {
         }
     }
 
-    /// A file of a group in version 2's tree.
+    /// Reads a cgroup v2 file. `path` is relative to the node's cgroup.
     fn read_cgroup_file(node: &Node, path: &str) -> String {
         let file = format!("/sys/fs/cgroup{}/{path}", node.settings.cgroup);
         fs::read_to_string(file).unwrap().trim().to_owned()
@@ -27,7 +28,7 @@ mod debian_kernel {
     #[test]
     #[ignore = "needs tests/debian-kernel"]
     fn app_armor_is_enforced() {
-        // Capabilities and seccomp allow all of this.
+        // Capabilities and seccomp allow every command of this script, so only AppArmor can refuse one.
         const ATTEMPTS_SCRIPT: &str = "cat /proc/self/attr/current
             mount -t tmpfs none /tmp 2>/dev/null && echo mounted
             umount /proc/sys && (echo other >/proc/sys/kernel/domainname) 2>/dev/null && echo written
@@ -38,22 +39,23 @@ mod debian_kernel {
         let node = Node::new();
         let output = node.run("free", &with_sys_admin(ATTEMPTS_SCRIPT)).1;
         assert_eq!(output, "unconfined\nmounted\nwritten\nallowed\n");
-        let confined = ContainerDescription {
+        let confined_container = ContainerDescription {
             app_armor: app_armor.clone(),
             ..with_sys_admin(ATTEMPTS_SCRIPT)
         };
-        let output = node.run("confined", &confined).1;
+        let output = node.run("confined", &confined_container).1;
         assert_eq!(output, format!("{CONFINED}allowed\n"));
 
-        // The profile does not disturb a usual container: its network, its own signals and those of the host.
+        // The profile does not disturb an ordinary container: its network works, and signals arrive from its own
+        // processes and from the host.
         let script = "trap 'exit 3' TERM; sleep 100 & kill $! && ping -c 1 127.0.0.1 >/dev/null && echo ready
             sleep 100 & wait $!";
-        let usual = ContainerDescription {
+        let ordinary_container = ContainerDescription {
             app_armor,
             no_new_privileges: true,
             ..shell(script)
         };
-        node.start("usual", &usual);
+        node.start("usual", &ordinary_container);
         node.wait_for_output("usual", "ready\n");
         let output = node.exec("usual", "cat /proc/1/attr/current /proc/self/attr/current");
         assert_eq!(output, CONFINED.repeat(2));
@@ -64,7 +66,7 @@ mod debian_kernel {
     #[test]
     #[ignore = "needs tests/debian-kernel"]
     fn limits_of_memory_and_processes_hold_with_cgroup_v2() {
-        // `tail` keeps all of an endless line.
+        // `/dev/zero` is one endless line, and `tail` keeps the whole line in memory.
         const MEMORY_HOG: &str = "exec tail -n 1 /dev/zero";
         let node = Node::new();
         let resources = Resources {
@@ -72,13 +74,13 @@ mod debian_kernel {
             pids: Some(5),
             ..Resources::default()
         };
-        let limited = |script: &str| ContainerDescription {
+        let with_limits = |script: &str| ContainerDescription {
             resources,
             ..shell(script)
         };
-        let (exit, _) = node.run("greedy", &limited(MEMORY_HOG));
+        let (exit, _) = node.run("greedy", &with_limits(MEMORY_HOG));
         assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
-        let member = ContainerDescription {
+        let group_member = ContainerDescription {
             group: Some(Group {
                 name: "pod".to_owned(),
                 resources: Resources {
@@ -88,17 +90,17 @@ mod debian_kernel {
             }),
             ..shell(MEMORY_HOG)
         };
-        assert!(node.run("member", &member).0.out_of_memory);
+        assert!(node.run("member", &group_member).0.out_of_memory);
         assert_eq!(read_cgroup_file(&node, "pod/memory.max"), "16777216");
-        let forks = "for i in 1 2 3 4 5 6; do sleep 100 & echo $i; done 2>/dev/null";
-        assert_eq!(node.run("forks", &limited(forks)).1, "1\n2\n3\n4\n");
+        let fork_script = "for i in 1 2 3 4 5 6; do sleep 100 & echo $i; done 2>/dev/null";
+        assert_eq!(node.run("forks", &with_limits(fork_script)).1, "1\n2\n3\n4\n");
 
         let script = "cat /sys/fs/cgroup/memory.max /proc/self/oom_score_adj
             (echo max >/sys/fs/cgroup/memory.max) 2>/dev/null || echo read-only; exec sleep 100";
-        node.start("modest", &limited(script));
+        node.start("modest", &with_limits(script));
         node.wait_for_output("modest", "16777216\n0\nread-only\n");
-        let keeper = read_cgroup_file(&node, ".keeper/cgroup.procs");
-        let score = fs::read_to_string(format!("/proc/{keeper}/oom_score_adj"));
+        let keeper_pid = read_cgroup_file(&node, ".keeper/cgroup.procs");
+        let score = fs::read_to_string(format!("/proc/{keeper_pid}/oom_score_adj"));
         assert_eq!(score.unwrap(), "-999\n");
         let usage = node.containers().usage("modest").unwrap();
         assert!(usage.pids == 1 && usage.cpu_nanos > 0 && usage.memory_bytes > 0);

@@ -13,7 +13,7 @@ use common::{Node, shell};
 
 const IMAGE: &str = "kagero-test-containers";
 
-/// The script to compare. Each line prints a label for what it checks.
+/// The script whose output is compared. Each section first prints a label that says what it checks.
 const CHECKS: &str = r#"
 echo rights; grep -E '^(Cap|NoNewPrivs|Seccomp:)' /proc/self/status
 echo user; id; pwd; umask; echo "$PATH $HOME"
@@ -31,11 +31,11 @@ echo calls; for call in "unshare -U true" "unshare -m true" "mount -t tmpfs x /t
 "#;
 
 #[test]
-fn docker_and_kagero_confine_alike() {
+fn docker_and_kagero_restrict_a_container_in_the_same_way() {
     let mut node = Node::new();
     node.import_to_docker(IMAGE);
     let docker = |args: &[&str]| Command::new("docker").args(args).output().unwrap();
-    let run = [
+    let run_args = [
         "run",
         "--rm",
         "--network",
@@ -45,8 +45,9 @@ fn docker_and_kagero_confine_alike() {
         "-c",
         CHECKS,
     ];
-    let expected = docker(&run);
+    let expected = docker(&run_args);
     docker(&["rmi", IMAGE]);
+    // Docker's image has only the busybox layer.
     node.layers.truncate(1);
     let (_, actual) = node.run("same", &shell(CHECKS));
     let expected = String::from_utf8(expected.stdout).unwrap();
@@ -57,9 +58,9 @@ fn docker_and_kagero_confine_alike() {
         let extra = one.iter().filter(|line| !other.contains(line));
         extra.cloned().collect::<Vec<_>>()
     };
-    let different = (only_in(&expected, &actual), only_in(&actual, &expected));
+    let differences = (only_in(&expected, &actual), only_in(&actual, &expected));
     assert_eq!(
-        different,
+        differences,
         (Vec::new(), Vec::new()),
         "the lines that only Docker printed, and those that only Kagero printed"
     );

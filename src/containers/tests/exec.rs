@@ -65,17 +65,17 @@ fn commands_run_in_a_container() {
     assert_eq!(read_all(exec.stdout.take()), "typed\nend\n");
     assert_eq!(exec.wait().unwrap(), 0);
 
-    let missing = ExecDescription {
+    let missing_program = ExecDescription {
         command: vec!["bash".to_owned()],
         ..ExecDescription::default()
     };
-    let failed = node.containers().exec("web", &missing);
+    let result = node.containers().exec("web", &missing_program);
     assert!(
-        matches!(&failed, Err(StartError::Command(text)) if text.contains("bash")),
-        "{failed:?}"
+        matches!(&result, Err(StartError::Command(text)) if text.contains("bash")),
+        "{result:?}"
     );
-    let failed = node.containers().exec("nobody", &command("true"));
-    assert!(failed.is_err(), "{failed:?}");
+    let result = node.containers().exec("nobody", &command("true"));
+    assert!(result.is_err(), "{result:?}");
 }
 
 #[test]
@@ -87,6 +87,7 @@ fn a_command_ends_when_its_handle_is_dropped() {
         .exec("web", &command("exec sleep 1000"))
         .unwrap();
     drop(exec);
+    // `pidof` separates pids with spaces, so the loop ends when only the container's own `sleep` is left.
     let wait_script = "while pidof sleep | grep -q ' '; do sleep 0.02; done; echo gone";
     let mut exec = node
         .containers()
@@ -122,14 +123,15 @@ fn several_clients_attach_to_a_containers_terminal() {
         ..shell("read word; tty; stty size; exit 6")
     };
     node.start("console", &description);
-    let one = node.containers().attach("console", false).unwrap();
-    let other = node.containers().attach("console", false).unwrap();
-    let terminal = one.stdin.unwrap();
+    let last_input = false;
+    let first_client = node.containers().attach("console", last_input).unwrap();
+    let second_client = node.containers().attach("console", last_input).unwrap();
+    let terminal = first_client.stdin.unwrap();
     resize(&terminal, 40, 120).unwrap();
     rustix::io::write(&terminal, b"hello\n").unwrap();
     let expected = "hello\r\n/dev/pts/0\r\n40 120\r\n";
-    assert_eq!(read_all(one.stdout), expected);
-    assert_eq!(read_all(other.stdout), expected);
+    assert_eq!(read_all(first_client.stdout), expected);
+    assert_eq!(read_all(second_client.stdout), expected);
     let exit = node.containers().wait("console", TIMEOUT).unwrap().unwrap();
     assert_eq!(exit.code, Some(6));
 }

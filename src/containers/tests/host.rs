@@ -16,15 +16,15 @@ use kagero_system_calls::{Instruction, filter_system_calls};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-/// The most layers that an image can have: `LAYERS_MAX` of `kagero-images`, plus the correction layer that the image
-/// store may add for each layer except the lowest.
-const LAYERS: usize = 250 + 249;
+/// The most layers that an image can have: `LAYERS_MAX` of `kagero-images`, plus one extra layer that the image store
+/// may add above each layer except the lowest (see `src/images/correction.rs`).
+const LAYER_COUNT: usize = 250 + 249;
 
 /// The kernel takes at most a page of options, and that includes the names of all layers.
 #[test]
 fn an_image_with_the_most_layers_is_mounted() {
     let mut node = Node::in_memory();
-    for number in node.layers.len()..LAYERS {
+    for number in node.layers.len()..LAYER_COUNT {
         let layer = node.directory.path().join(format!("{number:064}"));
         fs::create_dir_all(layer.join("all")).unwrap();
         fs::write(layer.join(format!("all/{number}")), "").unwrap();
@@ -50,7 +50,8 @@ fn an_image_with_the_most_layers_is_mounted() {
             }],
             ..shell("for root in / /volume; do ls $root/all | wc -l; cat $root/top; done")
         };
-        let expected = format!("{}\n{}\n", LAYERS - 2, LAYERS - 1);
+        // Each layer except the node's first two adds a file to `all`, and the highest layer provides `top`.
+        let expected = format!("{}\n{}\n", LAYER_COUNT - 2, LAYER_COUNT - 1);
         assert_eq!(node.run(id, &container).1, expected.repeat(2), "{id}");
     }
 }
@@ -89,33 +90,34 @@ fn start_error(node: &Node) -> String {
 #[test]
 fn layers_may_be_on_an_overlay_but_the_writable_layer_may_not() {
     let node = Node::new();
-    let _image = Overlay::over(&node.layers[0]);
+    let _image_overlay = Overlay::over(&node.layers[0]);
     assert_eq!(node.run("reads", &shell("echo runs")).1, "runs\n");
     node.containers().remove("reads").unwrap();
-    let _state = Overlay::over(&node.settings.state.join("containers"));
+    let _state_overlay = Overlay::over(&node.settings.state.join("containers"));
     let message = start_error(&node);
     assert!(message.contains("--data-dir on ext4"), "{message}");
 }
 
 /// Simulates a kernel without overlayfs for this thread and its children: the mount fails with `ENODEV`. A filter cannot
 /// read the name of the file system, so it matches the flags: only the overlay is mounted with just `nodev`.
-fn hide_overlay() {
+fn simulate_missing_overlayfs() {
     const LOAD: u16 = 0x20;
     const IF_EQUAL: u16 = 0x15;
     const RETURN: u16 = 0x06;
-    const MOUNT: u32 = if cfg!(target_arch = "x86_64") {
+    const SYS_MOUNT: u32 = if cfg!(target_arch = "x86_64") {
         165
     } else {
         40
     };
     /// Where the fourth argument is in the kernel's `seccomp_data`.
-    const FLAGS: u32 = 40;
+    const FLAGS_OFFSET: u32 = 40;
     const FAIL: u32 = 0x0005_0000;
     const ALLOW: u32 = 0x7fff_0000;
+    // Each instruction is (opcode, operand, instructions to skip if the condition is false).
     let program = [
-        (LOAD, 0, 0),
-        (IF_EQUAL, MOUNT, 3),
-        (LOAD, FLAGS, 0),
+        (LOAD, 0, 0), // the number of the system call
+        (IF_EQUAL, SYS_MOUNT, 3),
+        (LOAD, FLAGS_OFFSET, 0),
         (IF_EQUAL, MountFlags::NODEV.bits(), 1),
         (RETURN, FAIL | Errno::NODEV.raw_os_error().unsigned_abs(), 0),
         (RETURN, ALLOW, 0),
@@ -131,7 +133,7 @@ fn hide_overlay() {
 
 #[test]
 fn a_failed_start_names_the_missing_overlay_module() {
-    hide_overlay();
+    simulate_missing_overlayfs();
     let message = start_error(&Node::new());
     assert!(message.contains("No such device"), "{message}");
     assert!(message.contains("the kernel's module overlay"), "{message}");

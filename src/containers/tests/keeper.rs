@@ -33,30 +33,33 @@ const AGENT_ENV: [&str; 3] = [
 ];
 
 /// An agent process, which runs one of the ignored tests of this file. Dropping this value kills the process.
-struct Agent(Child, Lines<BufReader<ChildStdout>>);
+struct Agent {
+    process: Child,
+    output: Lines<BufReader<ChildStdout>>,
+}
 
 impl Agent {
-    fn start(node: &Node, name: &str) -> Self {
+    fn start(node: &Node, test_name: &str) -> Self {
         let values = [
             node.settings.state.clone().into(),
             node.settings.cgroup.clone().into(),
             std::env::join_paths(&node.layers).unwrap(),
         ];
-        let mut agent = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", name, "--ignored", "--nocapture"])
+        let mut process = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", test_name, "--ignored", "--nocapture"])
             .envs(AGENT_ENV.into_iter().zip(values))
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let output = BufReader::new(agent.stdout.take().unwrap()).lines();
-        Self(agent, output)
+        let output = BufReader::new(process.stdout.take().unwrap()).lines();
+        Self { process, output }
     }
 
     fn wait_for_output(&mut self, word: &str) {
-        assert!(self.1.any(|line| line.unwrap() == word), "the agent failed");
+        assert!(self.output.any(|line| line.unwrap() == word), "the agent failed");
     }
 
-    /// In the agent's process: its containers, and the layers of the image.
+    /// Called in the agent's process. Opens the node's containers, and returns them with the image's layers.
     fn open() -> (Containers, Vec<PathBuf>) {
         let [state, cgroup, image] = AGENT_ENV.map(|name| std::env::var(name).unwrap());
         let settings = Settings {
@@ -72,8 +75,8 @@ impl Agent {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
     }
 }
 
@@ -107,7 +110,8 @@ fn exit_codes_survive_the_agent() {
         let id = format!("job-{number}");
         let state = node.containers().state(&id).unwrap();
         assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
-        let input = node.containers().attach(&id, true).unwrap().stdin.unwrap();
+        let last_input = true;
+        let input = node.containers().attach(&id, last_input).unwrap().stdin.unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
         drop(input);
         let exit = node.containers().wait(&id, TIMEOUT).unwrap().unwrap();
@@ -153,7 +157,8 @@ fn start_pod(containers: &Containers, layers: &[PathBuf]) {
     started.unwrap();
 }
 
-/// Removes the pod's containers and sandbox. Checks that each one that is still listed is not half removed.
+/// Removes the pod's containers and sandbox. Checks that everything that is still listed is complete, and not half
+/// removed.
 fn remove_pod(containers: &Containers) {
     for container in containers.list().unwrap() {
         let has_code = matches!(container.state, State::Exited(exit) if exit.code == Some(7));
@@ -194,60 +199,61 @@ fn removing_agent() {
 fn an_agent_may_be_killed_at_any_step() {
     const KILLS: u32 = 24;
     let node = Node::new();
-    let (state, runs) = (&node.settings.state, node.directory.path().join("runs"));
-    let mut times = [Duration::ZERO; 2];
+    let (state, runs_file) = (&node.settings.state, node.directory.path().join("runs"));
+    let mut durations = [Duration::ZERO; 2];
     for round in 0..=KILLS {
-        let kill_and_reopen = |name: &str, time: &mut Duration| {
+        let kill_and_reopen = |name: &str, duration: &mut Duration| {
             let mut agent = Agent::start(&node, name);
             agent.wait_for_output("begun");
             if round == 0 {
-                let begun = Instant::now();
+                let start = Instant::now();
                 agent.wait_for_output("done");
-                *time = begun.elapsed();
+                *duration = start.elapsed();
             } else {
-                std::thread::sleep(*time * round / KILLS);
+                std::thread::sleep(*duration * round / KILLS);
             }
             drop(agent);
             Containers::open(node.settings.clone()).unwrap()
         };
-        fs::write(&runs, "").unwrap();
-        let containers = kill_and_reopen("starting_agent", &mut times[0]);
+        fs::write(&runs_file, "").unwrap();
+        let containers = kill_and_reopen("starting_agent", &mut durations[0]);
         start_pod(&containers, &node.layers);
         let exit = containers.wait("job", TIMEOUT).unwrap().unwrap();
         assert_eq!((exit.code, &*node.log_text("job")), (Some(7), "done\n"));
         assert_eq!(
-            fs::read_to_string(&runs).unwrap(),
+            fs::read_to_string(&runs_file).unwrap(),
             "ran\n",
             "the job ran once"
         );
 
-        remove_pod(&kill_and_reopen("removing_agent", &mut times[1]));
+        remove_pod(&kill_and_reopen("removing_agent", &mut durations[1]));
         for folder in ["containers", "sandboxes"] {
             assert_eq!(state.join(folder).read_dir().unwrap().count(), 0);
         }
         let mounts = fs::read_to_string("/proc/self/mounts").unwrap();
         assert!(!mounts.contains(state.join("sandboxes").to_str().unwrap()));
-        for tree in ["", "cpu", "cpuacct", "memory", "pids", "devices"] {
-            let group = format!("/sys/fs/cgroup/{tree}{}/job", node.settings.cgroup);
-            assert!(!Path::new(&group).exists(), "{group}");
+        for hierarchy in ["", "cpu", "cpuacct", "memory", "pids", "devices"] {
+            let cgroup_dir = format!("/sys/fs/cgroup/{hierarchy}{}/job", node.settings.cgroup);
+            assert!(!Path::new(&cgroup_dir).exists(), "{cgroup_dir}");
         }
     }
 }
 
-/// The keeper is the last process that the kernel kills when memory is short, and may open many files.
+/// The keeper is the last process that the kernel kills when memory is short, and may open many files. A container must
+/// get its own OOM score and its own limit of open files.
 #[test]
 fn a_container_does_not_inherit_the_keepers_score_and_limits() {
     const SCRIPT: &str = "cat /proc/self/oom_score_adj; ulimit -n";
     let node = Node::new();
     let keeper = keeper_pid(&node);
     // Even root may lack the right to lower an OOM score, so give the keeper a higher score than the container.
-    let score = format!("/proc/{}/oom_score_adj", keeper.as_raw_nonzero());
-    fs::write(score, "900").unwrap();
-    let files = Rlimit {
+    let score_file = format!("/proc/{}/oom_score_adj", keeper.as_raw_nonzero());
+    fs::write(score_file, "900").unwrap();
+    let open_files_limit = Rlimit {
         current: Some(2_000),
         maximum: Some(2_000),
     };
-    prlimit(Some(keeper), Resource::Nofile, files).unwrap();
+    prlimit(Some(keeper), Resource::Nofile, open_files_limit).unwrap();
     let container = ContainerDescription {
         oom_score: 800,
         ..shell(&format!("{SCRIPT}; exec sleep 100"))
@@ -320,9 +326,9 @@ fn a_watcher_is_notified_of_each_exit() {
 }
 
 /// A small disk that is mounted over a directory until this is dropped.
-struct Disk(PathBuf);
+struct SmallDisk(PathBuf);
 
-impl Disk {
+impl SmallDisk {
     fn at(directory: PathBuf) -> Self {
         fs::create_dir_all(&directory).unwrap();
         let size = Some(c"size=1m");
@@ -331,7 +337,7 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for SmallDisk {
     fn drop(&mut self) {
         rustix::mount::unmount(&self.0, UnmountFlags::DETACH).unwrap();
     }
@@ -340,7 +346,7 @@ impl Drop for Disk {
 #[test]
 fn exits_are_recorded_on_a_full_disk() {
     let node = Node::new();
-    let disk = Disk::at(node.settings.state.join("containers"));
+    let disk = SmallDisk::at(node.settings.state.join("containers"));
     let container = ContainerDescription {
         stdin: true,
         ..shell("read word; exit 7")
@@ -349,13 +355,15 @@ fn exits_are_recorded_on_a_full_disk() {
         node.start(id, &container);
     }
     let filler = disk.0.join("usual/filler");
-    fs::write(&filler, vec![0; 2 << 20]).expect_err("that is more than the disk has");
-    // Simulate a copy-on-write file system, where reserving space does not help.
+    fs::write(&filler, vec![0; 2 << 20]).expect_err("the filler is larger than the disk");
+    // The keeper reserves space for each exit file. Remove one reservation, to simulate a copy-on-write file system,
+    // where reserving space does not help.
     let reserved_file = disk.0.join("without-room/exit.json.new");
     fs::remove_file(reserved_file).unwrap();
     fs::write(disk.0.join("usual/rest"), vec![0; 1 << 20]).expect_err("the disk is full again");
     let make_exit = |id: &str| {
-        let input = node.containers().attach(id, true).unwrap().stdin.unwrap();
+        let last_input = true;
+        let input = node.containers().attach(id, last_input).unwrap().stdin.unwrap();
         rustix::io::write(&input, b"go on\n").unwrap();
     };
     make_exit("usual");
@@ -388,6 +396,7 @@ fn after_a_reboot_containers_have_ended_their_logs_stay_and_sandboxes_are_gone()
         panic!("the container is not running");
     };
     node.wait_for_output("old", "before\n");
+    // Simulate a reboot: the keeper is gone, the sandbox's namespace is unmounted, and the recorded boot id differs.
     let watch = node.containers().watch().unwrap();
     kill_process(keeper_pid(&node), Signal::KILL).unwrap();
     assert_eq!(rustix::io::read(&watch, &mut [0; 8]), Ok(0));

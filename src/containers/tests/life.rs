@@ -1,4 +1,4 @@
-//! Containers from start to removal, on the real kernel.
+//! Tests containers from start to removal, on the real kernel.
 
 mod common;
 
@@ -21,22 +21,23 @@ fn a_container_runs_and_its_exit_code_is_read() {
     let mut lines: Vec<&str> = text.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["hello", "oh"]);
-    let again = node.try_start("one", &ImageConfig::default(), &shell("true"));
-    assert!(matches!(again, Err(StartError::Exists(_))), "{again:?}");
+    let second_start = node.try_start("one", &ImageConfig::default(), &shell("true"));
+    assert!(matches!(second_start, Err(StartError::Exists(_))), "{second_start:?}");
 
     node.containers().remove("one").unwrap();
     assert_eq!(node.containers().state("one").unwrap(), None);
     assert_eq!(node.containers().wait("one", TIMEOUT).unwrap(), None);
-    let again = node.start("one", &shell("sleep 100"));
-    assert!(matches!(again, State::Running { .. }));
+    let second_start = node.start("one", &shell("sleep 100"));
+    assert!(matches!(second_start, State::Running { .. }));
 }
 
 #[test]
 fn a_running_containers_limits_can_change() {
     let node = Node::new();
-    let files = "/sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max";
+    // The container waits until it sees a limit of 64 MiB in the file of cgroup v1 or v2.
+    let limit_files = "/sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max";
     let script =
-        format!("until grep -qs 67108864 {files}; do sleep 0.05; done; echo more; sleep 100");
+        format!("until grep -qs 67108864 {limit_files}; do sleep 0.05; done; echo more; sleep 100");
     let mut description = shell(&script);
     description.resources.memory_bytes = Some(32 << 20);
     node.start("one", &description);
@@ -53,6 +54,7 @@ fn a_running_containers_limits_can_change() {
         "the list shows the new limits"
     );
     node.wait_for_output("one", "more\n");
+    // Changing the limits of a container that does not exist is not an error.
     node.containers().set_limits("two", &higher_limits).unwrap();
 }
 
@@ -102,7 +104,7 @@ fn the_image_provides_defaults_for_the_description() {
 #[test]
 fn a_failed_start_reports_why_and_leaves_no_container() {
     let node = Node::new();
-    let start = |user: &str, command: &[&str]| {
+    let start_error = |user: &str, command: &[&str]| {
         let description = ContainerDescription {
             command: command.iter().map(|&word| word.to_owned()).collect(),
             user: Some(user.to_owned()),
@@ -113,19 +115,19 @@ fn a_failed_start_reports_why_and_leaves_no_container() {
         failed.expect_err("the start must fail").to_string()
     };
     assert_eq!(
-        start("", &["ngnix"]),
+        start_error("", &["ngnix"]),
         "exec: \"ngnix\": executable file not found in $PATH"
     );
     assert_eq!(
-        start("", &["/etc/passwd"]),
+        start_error("", &["/etc/passwd"]),
         "exec: \"/etc/passwd\": Permission denied (os error 13)"
     );
     assert_eq!(
-        start("", &[]),
+        start_error("", &[]),
         "no command is given, and the image has none"
     );
     assert_eq!(
-        start("bob", &["true"]),
+        start_error("bob", &["true"]),
         "the image has no user \"bob\" in its /etc/passwd"
     );
 }
@@ -137,8 +139,8 @@ fn container_that_ignores_its_stop_signal_is_killed() {
         stop_signal: "SIGUSR1".to_owned(),
         ..ImageConfig::default()
     };
-    let obeys = shell("trap 'echo bye; exit 3' USR1; echo ready; while :; do sleep 0.05; done");
-    node.try_start("obeys", &image, &obeys).unwrap();
+    let with_handler = shell("trap 'echo bye; exit 3' USR1; echo ready; while :; do sleep 0.05; done");
+    node.try_start("obeys", &image, &with_handler).unwrap();
     node.wait_for_output("obeys", "ready\n");
     let exit = node.containers().stop("obeys", TIMEOUT).unwrap().unwrap();
     assert_eq!(
@@ -158,7 +160,7 @@ fn container_that_ignores_its_stop_signal_is_killed() {
 #[test]
 fn limits_are_enforced_and_usage_is_reported() {
     let node = Node::new();
-    let limited = |script: &str| ContainerDescription {
+    let with_limits = |script: &str| ContainerDescription {
         resources: Resources {
             cpu_shares: Some(512),
             cpu_quota_us: Some(50_000),
@@ -167,11 +169,11 @@ fn limits_are_enforced_and_usage_is_reported() {
         },
         ..shell(script)
     };
-    // `tail` keeps all of an endless line.
-    let (exit, _) = node.run("greedy", &limited("exec tail -n 1 /dev/zero"));
+    // `/dev/zero` is one endless line, and `tail` keeps the whole line in memory.
+    let (exit, _) = node.run("greedy", &with_limits("exec tail -n 1 /dev/zero"));
     assert!(exit.out_of_memory);
     assert_eq!(exit.code, Some(137));
-    node.start("modest", &limited("echo ready; exec sleep 100"));
+    node.start("modest", &with_limits("echo ready; exec sleep 100"));
     node.wait_for_output("modest", "ready\n");
     let usage = node.containers().usage("modest").unwrap();
     assert_eq!(usage.pids, 1);
@@ -179,8 +181,8 @@ fn limits_are_enforced_and_usage_is_reported() {
         usage.cpu_nanos > 0 && usage.memory_bytes < 32 << 20,
         "{usage:?}"
     );
-    let forks = "i=0; while [ $i -lt 40 ]; do sleep 5 & i=$((i+1)); done; echo all";
-    let (exit, text) = node.run("forks", &limited(forks));
+    let fork_script = "i=0; while [ $i -lt 40 ]; do sleep 5 & i=$((i+1)); done; echo all";
+    let (exit, text) = node.run("forks", &with_limits(fork_script));
     assert!(
         exit.code != Some(0) && !text.contains("all"),
         "{exit:?} {text}"
@@ -196,16 +198,16 @@ fn a_group_shares_its_limits() {
         memory_bytes: Some(32 << 20),
         pids: None,
     };
-    let member = |script: &str| ContainerDescription {
+    let group_member = |script: &str| ContainerDescription {
         group: Some(Group {
             name: "pod".to_owned(),
             resources,
         }),
         ..shell(script)
     };
-    node.start("modest", &member("echo ready; exec sleep 100"));
-    // `tail` keeps all of an endless line.
-    let (exit, _) = node.run("greedy", &member("exec tail -n 1 /dev/zero"));
+    node.start("modest", &group_member("echo ready; exec sleep 100"));
+    // `/dev/zero` is one endless line, and `tail` keeps the whole line in memory.
+    let (exit, _) = node.run("greedy", &group_member("exec tail -n 1 /dev/zero"));
     assert!(exit.out_of_memory);
     let state = node.containers().state("modest").unwrap();
     assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
@@ -219,20 +221,21 @@ fn a_group_shares_its_limits() {
         .limit_group("modest", &higher_limits)
         .unwrap();
     let listed = node.containers().list().unwrap();
-    let groups: Vec<_> = listed.iter().map(|container| container.group).collect();
+    let groups: Vec<_> = listed.iter().map(|container| container.group_limits).collect();
     assert_eq!(groups, [Some(resources), Some(higher_limits)]);
-    let trees = ["", "memory"].map(|tree| Path::new("/sys/fs/cgroup").join(tree));
-    let group = trees.map(|tree| tree.join(&node.settings.cgroup[1..]).join("pod"));
-    let limits = ["memory.max", "memory.limit_in_bytes"].iter();
-    let limits = limits.flat_map(|file| group.iter().map(move |group| group.join(file)));
-    let limits: Vec<_> = limits
+    // Try the paths of both cgroup v2 and v1. Only one of them exists.
+    let hierarchies = ["", "memory"].map(|name| Path::new("/sys/fs/cgroup").join(name));
+    let group_dirs = hierarchies.map(|root| root.join(&node.settings.cgroup[1..]).join("pod"));
+    let file_names = ["memory.max", "memory.limit_in_bytes"].iter();
+    let files = file_names.flat_map(|name| group_dirs.iter().map(move |dir| dir.join(name)));
+    let limits: Vec<_> = files
         .filter_map(|file| fs::read_to_string(file).ok())
         .collect();
     assert_eq!(limits, ["67108864\n"]);
     node.containers().remove("greedy").unwrap();
-    assert!(group.iter().any(|group| group.exists()));
+    assert!(group_dirs.iter().any(|dir| dir.exists()));
     node.containers().remove("modest").unwrap();
-    assert!(!group.iter().any(|group| group.exists()));
+    assert!(!group_dirs.iter().any(|dir| dir.exists()));
 }
 
 #[test]
@@ -252,8 +255,8 @@ fn containers_of_a_sandbox_share_network_and_memory() {
         namespaces: sandbox.namespaces(),
         ..shell(script)
     };
-    let listen = "hostname; echo here >/dev/shm/note; echo hello | nc -l -p 80 127.0.0.1";
-    node.start("server", &in_sandbox(listen));
+    let server_script = "hostname; echo here >/dev/shm/note; echo hello | nc -l -p 80 127.0.0.1";
+    node.start("server", &in_sandbox(server_script));
     let request_script =
         "until nc 127.0.0.1 80 2>/dev/null </dev/null; do sleep 0.02; done; cat /dev/shm/note";
     let (exit, text) = node.run("client", &in_sandbox(request_script));
@@ -268,6 +271,7 @@ fn containers_of_a_sandbox_share_network_and_memory() {
         node.containers().remove(id).unwrap();
     }
     node.containers().remove_sandbox("web").unwrap();
+    // A second removal succeeds too.
     node.containers().remove_sandbox("web").unwrap();
     assert_eq!(node.containers().sandboxes().unwrap(), []);
 }
@@ -294,29 +298,29 @@ fn the_containers_of_a_sandbox_can_share_their_processes() {
             &in_sandbox("/bin/sleep 1000 & echo $$ >/dev/shm/pid; exec /bin/sleep 2000"),
         );
         // Check that the pause process exposes no host files, and that leftover processes end with their container.
-        let inspector = "cat /proc/1/comm; ls -A /proc/1/root/ && echo empty; \
+        let script = "cat /proc/1/comm; ls -A /proc/1/root/ && echo empty; \
             sleeps() { grep -lx sleep /proc/[0-9]*/comm 2>/dev/null | wc -l; }; \
             until [ $(sleeps) = 2 ]; do usleep 10000; done; \
             kill $(cat /dev/shm/pid); \
             until [ $(sleeps) = 0 ]; do usleep 10000; done; echo none";
         let inspector = ContainerDescription {
             capabilities_add: vec!["SYS_PTRACE".to_owned()],
-            ..in_sandbox(inspector)
+            ..in_sandbox(script)
         };
         let (exit, text) = node.run(&name("look"), &inspector);
         assert_eq!(
             (exit.code, text.as_str()),
             (Some(0), "pause\nempty\nnone\n")
         );
-        let web = node.containers().wait(&name("web"), TIMEOUT).unwrap();
-        assert_eq!(web.unwrap().code, Some(128 + 15));
+        let web_exit = node.containers().wait(&name("web"), TIMEOUT).unwrap();
+        assert_eq!(web_exit.unwrap().code, Some(128 + 15));
 
         node.start(&name("late"), &in_sandbox("exec /bin/sleep 3000"));
         assert!(sandbox.is_alive());
-        // Everything ends with the pause process.
+        // Removing the sandbox kills the pause process, which ends all containers in its pid namespace.
         node.containers().remove_sandbox(id).unwrap();
-        let late = node.containers().wait(&name("late"), TIMEOUT).unwrap();
-        assert_eq!(late.unwrap().code, Some(128 + 9));
+        let late_exit = node.containers().wait(&name("late"), TIMEOUT).unwrap();
+        assert_eq!(late_exit.unwrap().code, Some(128 + 9));
         assert!(!sandbox.is_alive());
     }
 }

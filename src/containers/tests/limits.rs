@@ -11,16 +11,17 @@ use kagero_containers::{ContainerDescription, Resources, State, limit_cgroup};
 #[test]
 fn the_limits_are_written_to_the_parent_cgroup() {
     let node = Node::new();
-    let parent = &node.settings.cgroup;
+    let parent_cgroup = &node.settings.cgroup;
     let limits = Resources {
         cpu_shares: Some(512),
         cpu_quota_us: None,
         memory_bytes: Some(64 << 20),
         pids: Some(100),
     };
-    limit_cgroup(parent, &limits).unwrap();
-    // A start does not reset them.
+    limit_cgroup(parent_cgroup, &limits).unwrap();
+    // Starting a container must not reset these limits.
     assert_eq!(node.run("one", &shell("true")).0.code, Some(0));
+    // Each entry is (hierarchy, file, value). The first list is for cgroup v2, the second for v1.
     let expected = if Path::new("/sys/fs/cgroup/cgroup.controllers").exists() {
         [
             ("", "cpu.weight", "20"),
@@ -34,8 +35,8 @@ fn the_limits_are_written_to_the_parent_cgroup() {
             ("/pids", "pids.max", "100"),
         ]
     };
-    for (tree, file, value) in expected {
-        let text = fs::read_to_string(format!("/sys/fs/cgroup{tree}{parent}/{file}")).unwrap();
+    for (hierarchy, file, value) in expected {
+        let text = fs::read_to_string(format!("/sys/fs/cgroup{hierarchy}{parent_cgroup}/{file}")).unwrap();
         assert_eq!(text.trim(), value, "{file}");
     }
 }
@@ -49,13 +50,14 @@ fn a_container_without_limits_is_killed_at_the_parents_memory_limit() {
     };
     limit_cgroup(&node.settings.cgroup, &limits).unwrap();
     node.start("modest", &shell("exec sleep 100"));
-    // `tail` keeps all of an endless line. If the limit does not work, `ulimit` stops it at 1 GiB.
+    // `/dev/zero` is one endless line, and `tail` keeps the whole line in memory. If the cgroup's limit does not work,
+    // `ulimit` stops `tail` at 1 GiB.
     let hog = ContainerDescription {
         oom_score: 1_000,
         ..shell("ulimit -v 1048576; exec tail -n 1 /dev/zero")
     };
     let (exit, _) = node.run("hog", &hog);
-    // The exit code is known, so the keeper, which is below the same parent, has survived.
+    // The keeper has the same parent cgroup. It must have survived, or the exit code would be unknown.
     assert_eq!((exit.code, exit.out_of_memory), (Some(137), true));
     let state = node.containers().state("modest").unwrap();
     assert!(matches!(state, Some(State::Running { .. })), "{state:?}");
@@ -78,15 +80,15 @@ fn a_container_without_limits_cannot_fork_beyond_the_parents_process_limit() {
 #[test]
 fn a_refused_limit_does_not_prevent_the_others() {
     let node = Node::new();
-    let parent = &node.settings.cgroup;
+    let parent_cgroup = &node.settings.cgroup;
     // The kernel refuses a quota below a millisecond.
     let limits = Resources {
         cpu_quota_us: Some(1),
         pids: Some(100),
         ..Resources::default()
     };
-    let error = limit_cgroup(parent, &limits).unwrap_err().to_string();
+    let error = limit_cgroup(parent_cgroup, &limits).unwrap_err().to_string();
     assert!(error.contains("the cpu controller"), "{error}");
-    let read = |tree: &str| fs::read_to_string(format!("/sys/fs/cgroup{tree}{parent}/pids.max"));
+    let read = |hierarchy: &str| fs::read_to_string(format!("/sys/fs/cgroup{hierarchy}{parent_cgroup}/pids.max"));
     assert_eq!(read("").or_else(|_| read("/pids")).unwrap(), "100\n");
 }

@@ -11,7 +11,7 @@ use kagero_containers::{
 };
 
 #[test]
-fn runc_runs_what_kagero_describes() {
+fn runc_runs_the_bundles_that_kagero_writes() {
     let node = Node::with_runtime(Some("/usr/sbin/runc"));
     let description = SandboxDescription {
         hostname: "web-1".to_owned(),
@@ -27,6 +27,7 @@ fn runc_runs_what_kagero_describes() {
         ..shell("hostname; id -u; grep -E '^(CapBnd|Seccomp):' /proc/self/status; exit 7")
     };
     let (exit, output) = node.run("one", &container);
+    // The default capabilities, and seccomp in filter mode.
     let rights = "CapBnd:\t00000000a80425fb\nSeccomp:\t2\n";
     assert_eq!(
         (exit.code, output),
@@ -52,11 +53,11 @@ fn runc_runs_what_kagero_describes() {
     let exit = node.containers().stop("two", Duration::ZERO).unwrap();
     assert_eq!(exit.unwrap().code, Some(137));
 
-    let missing = ContainerDescription {
+    let missing_program = ContainerDescription {
         command: vec!["ngnix".to_owned()],
         ..ContainerDescription::default()
     };
-    let failed = node.try_start("none", &ImageConfig::default(), &missing);
+    let failed = node.try_start("none", &ImageConfig::default(), &missing_program);
     let text = failed.expect_err("there is no such program").to_string();
     assert!(text.contains("executable file not found"), "{text}");
 }

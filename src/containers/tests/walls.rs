@@ -11,6 +11,10 @@ use kagero_containers::{
     ContainerDescription, ExecDescription, ImageConfig, Mount, MountSource, SandboxDescription,
 };
 
+/// The values for the `read_only` argument of [`mount_at`].
+const READ_ONLY: bool = true;
+const WRITABLE: bool = false;
+
 fn mount_at(destination: &str, source: MountSource, read_only: bool) -> Mount {
     Mount {
         destination: destination.to_owned(),
@@ -23,12 +27,12 @@ fn mount_at(destination: &str, source: MountSource, read_only: bool) -> Mount {
 #[test]
 fn no_file_of_the_host_is_open_inside() {
     let node = Node::new();
-    let host = fs::File::open("/").unwrap();
-    // Without the flag that closes it on exec.
-    let leaked = rustix::io::fcntl_dupfd_cloexec(&host, 20).unwrap();
+    let host_root = fs::File::open("/").unwrap();
+    // Leak a copy of the descriptor to child processes by clearing its close-on-exec flag.
+    let leaked = rustix::io::fcntl_dupfd_cloexec(&host_root, 20).unwrap();
     rustix::io::fcntl_setfd(&leaked, rustix::io::FdFlags::empty()).unwrap();
-    let list = "for file in /proc/self/fd/*; do echo ${file##*/}; done | sort -n | tr '\\n' ' '";
-    let (_, output) = node.run("list", &shell(&format!("exec 2>/dev/null; {list}")));
+    let list_script = "for file in /proc/self/fd/*; do echo ${file##*/}; done | sort -n | tr '\\n' ' '";
+    let (_, output) = node.run("list", &shell(&format!("exec 2>/dev/null; {list_script}")));
     assert!(output.starts_with("0 1 2") && output.len() < 12, "{output}");
     for number in (3..12).chain([leaked.as_raw_fd()]) {
         let container = ContainerDescription {
@@ -48,15 +52,15 @@ fn no_file_of_the_host_is_open_inside() {
 #[test]
 fn default_rights_are_the_same_as_in_docker() {
     let node = Node::new();
-    let status = "grep -E '^(CapInh|CapPrm|CapEff|CapBnd|CapAmb|NoNewPrivs|Seccomp):' /proc/self/status | tr -d '\\t'";
-    let (_, output) = node.run("root", &shell(status));
+    let status_script = "grep -E '^(CapInh|CapPrm|CapEff|CapBnd|CapAmb|NoNewPrivs|Seccomp):' /proc/self/status | tr -d '\\t'";
+    let (_, output) = node.run("root", &shell(status_script));
     let expected = "CapInh:0000000000000000\nCapPrm:00000000a80425fb\nCapEff:00000000a80425fb\n\
         CapBnd:00000000a80425fb\nCapAmb:0000000000000000\nNoNewPrivs:0\nSeccomp:2\n";
     assert_eq!(output, expected);
     let ann = ContainerDescription {
         user: Some("ann".to_owned()),
         no_new_privileges: true,
-        ..shell(status)
+        ..shell(status_script)
     };
     let (_, output) = node.run("ann", &ann);
     assert!(
@@ -66,7 +70,7 @@ fn default_rights_are_the_same_as_in_docker() {
 }
 
 #[test]
-fn a_command_has_the_containers_rights_and_no_more() {
+fn an_exec_command_has_the_containers_rights_and_no_more() {
     let node = Node::new();
     let container = ContainerDescription {
         capabilities_drop: vec!["ALL".to_owned()],
@@ -89,24 +93,24 @@ fn a_command_has_the_containers_rights_and_no_more() {
     assert_eq!(output, expected);
 }
 
-/// With the runtime's capabilities, `exec` could find the host's programs below `/proc`. A directory without
-/// permissions shows which capabilities are used for the lookup.
+/// If the runtime looked for the program with its own capabilities, it could find the host's programs below `/proc`.
+/// The test puts the program in another user's private directory, which root can enter only with capabilities.
 #[test]
 fn a_program_is_looked_for_with_the_containers_rights() {
     let node = Node::new();
-    let closed = node.directory.path().join("closed");
-    fs::create_dir(&closed).unwrap();
-    symlink("/bin/busybox", closed.join("true")).unwrap();
-    fs::set_permissions(&closed, Permissions::from_mode(0o700)).unwrap();
-    std::os::unix::fs::chown(&closed, Some(1_000), Some(1_000)).unwrap();
-    let container = |dropped: &str| ContainerDescription {
+    let forbidden_dir = node.directory.path().join("closed");
+    fs::create_dir(&forbidden_dir).unwrap();
+    symlink("/bin/busybox", forbidden_dir.join("true")).unwrap();
+    fs::set_permissions(&forbidden_dir, Permissions::from_mode(0o700)).unwrap();
+    std::os::unix::fs::chown(&forbidden_dir, Some(1_000), Some(1_000)).unwrap();
+    let without_capability = |dropped: &str| ContainerDescription {
         command: vec!["/closed/true".to_owned()],
         capabilities_drop: vec![dropped.to_owned()],
-        mounts: vec![mount_at("/closed", MountSource::Host(closed.clone()), true)],
+        mounts: vec![mount_at("/closed", MountSource::Host(forbidden_dir.clone()), READ_ONLY)],
         ..ContainerDescription::default()
     };
-    assert_eq!(node.run("may", &container("NET_RAW")).0.code, Some(0));
-    let refused = node.try_start("may-not", &ImageConfig::default(), &container("ALL"));
+    assert_eq!(node.run("may", &without_capability("NET_RAW")).0.code, Some(0));
+    let refused = node.try_start("may-not", &ImageConfig::default(), &without_capability("ALL"));
     let output = refused.unwrap_err().to_string();
     assert!(output.contains("Permission denied"), "{output}");
 }
@@ -166,8 +170,8 @@ fn the_hosts_null_device_cannot_be_changed_as_standard_input() {
     assert_eq!(node.exec("web", script), "refused\n");
 }
 
-/// With `CAP_SYS_ADMIN` a container can mount a file system on which device nodes work. Its cgroup still refuses all but a
-/// few devices: here the kernel's log, which a privileged container can open.
+/// With `CAP_SYS_ADMIN` a container can mount a file system on which device nodes work. Its cgroup still refuses all
+/// but a few devices. The test tries the kernel's log (device 1:11), which only a privileged container can open.
 #[test]
 fn a_container_that_can_mount_cannot_open_the_hosts_devices() {
     let node = Node::new();
@@ -196,33 +200,33 @@ fn the_runtimes_program_cannot_be_written() {
         command: vec!["/proc/self/exe".to_owned(), "anything".to_owned()],
         ..ContainerDescription::default()
     };
-    // The program fails, because the container lacks the host's libraries. Without shared libraries it would run and
-    // find nothing to do.
+    // The result does not matter. A dynamically linked runtime fails, because the container lacks the host's libraries.
+    // A statically linked runtime runs and finds nothing to do.
     let _ = node.try_start("again", &ImageConfig::default(), &container);
     let program = node.settings.state.join("program");
     let flags = rustix::fs::statvfs(program).unwrap().f_flag;
     assert!(flags.contains(rustix::fs::StatVfsMountFlags::RDONLY));
 }
 
-/// Links in an image can lead a mount only to another place in the image (CVE-2025-31133, -52565, -52881 and similar
-/// ones).
+/// A link in an image can redirect a mount within the image, but not out of it or into `/proc` (CVE-2025-31133, -52565,
+/// -52881 and similar ones).
 #[test]
 fn image_links_cannot_redirect_mounts() {
     let mut node = Node::new();
-    let evil = node.directory.path().join("evil");
+    let evil_layer = node.directory.path().join("evil");
     let outside = node.directory.path().join("outside");
     fs::create_dir_all(&outside).unwrap();
-    fs::create_dir_all(&evil).unwrap();
-    symlink(&outside, evil.join("data")).unwrap();
-    symlink("/../../../../..", evil.join("up")).unwrap();
-    node.layers.push(evil);
-    let memory = || MountSource::Memory {
+    fs::create_dir_all(&evil_layer).unwrap();
+    symlink(&outside, evil_layer.join("data")).unwrap();
+    symlink("/../../../../..", evil_layer.join("up")).unwrap();
+    node.layers.push(evil_layer);
+    let tmpfs = || MountSource::Memory {
         bytes: Some(1 << 20),
     };
     let container = ContainerDescription {
         mounts: vec![
-            mount_at("/data", memory(), false),
-            mount_at("/up/tmp/../tmp/new", memory(), false),
+            mount_at("/data", tmpfs(), WRITABLE),
+            mount_at("/up/tmp/../tmp/new", tmpfs(), WRITABLE),
         ],
         ..shell("echo x >/data/x; echo x >/tmp/new/x; mount | grep -c 'size=1024k'")
     };
@@ -231,16 +235,16 @@ fn image_links_cannot_redirect_mounts() {
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
     symlink("/proc/sys", node.layers[2].join("kernel")).unwrap();
     let container = ContainerDescription {
-        mounts: vec![mount_at("/kernel", memory(), false)],
+        mounts: vec![mount_at("/kernel", tmpfs(), WRITABLE)],
         ..shell("true")
     };
     let failed = node.try_start("kernel", &ImageConfig::default(), &container);
     assert!(failed.unwrap_err().to_string().contains("inside /proc"));
     for kernel_dir in ["proc", "sys", "dev"] {
-        let evil = node.directory.path().join(format!("evil-{kernel_dir}"));
-        fs::create_dir_all(&evil).unwrap();
-        symlink("/tmp", evil.join(kernel_dir)).unwrap();
-        let layers = vec![node.layers[0].clone(), evil];
+        let evil_layer = node.directory.path().join(format!("evil-{kernel_dir}"));
+        fs::create_dir_all(&evil_layer).unwrap();
+        symlink("/tmp", evil_layer.join(kernel_dir)).unwrap();
+        let layers = vec![node.layers[0].clone(), evil_layer];
         let failed = node.containers().start(
             kernel_dir,
             &ImageConfig::default(),
@@ -264,7 +268,7 @@ fn a_sub_path_cannot_leave_its_volume() {
         path: path.into(),
     };
     let with_sub_path = |path: &str| ContainerDescription {
-        mounts: vec![mount_at("/logs", sub_path(path), true)],
+        mounts: vec![mount_at("/logs", sub_path(path), READ_ONLY)],
         ..shell("cat /logs/file; touch /logs/new 2>/dev/null || echo read-only")
     };
     let (_, output) = node.run("good", &with_sub_path("logs/today"));
@@ -277,7 +281,7 @@ fn a_sub_path_cannot_leave_its_volume() {
 }
 
 #[test]
-fn the_files_of_another_image_can_only_be_read() {
+fn an_image_volume_is_read_only_and_not_executable() {
     let node = Node::new();
     let layers = ["old", "new"].map(|name| node.directory.path().join(name));
     for layer in &layers {
@@ -309,7 +313,7 @@ fn the_files_of_another_image_can_only_be_read() {
             path: path.into(),
         };
         ContainerDescription {
-            mounts: vec![mount_at("/v", source, false)],
+            mounts: vec![mount_at("/v", source, WRITABLE)],
             ..shell(script)
         }
     };
@@ -343,7 +347,8 @@ fn the_files_of_another_image_can_only_be_read() {
     }
 }
 
-/// Regression test: the container's devices were created in the volume, where they made the next start fail.
+/// Regression test: the container's devices were created in the volume, and the next start failed because they already
+/// existed.
 #[test]
 fn no_devices_are_created_in_a_volume_at_dev() {
     let node = Node::new();
@@ -352,7 +357,7 @@ fn no_devices_are_created_in_a_volume_at_dev() {
     fs::write(volume.join("own"), "").unwrap();
     for id in ["first", "again"] {
         let container = ContainerDescription {
-            mounts: vec![mount_at("/dev", MountSource::Host(volume.clone()), false)],
+            mounts: vec![mount_at("/dev", MountSource::Host(volume.clone()), WRITABLE)],
             ..shell("ls /dev")
         };
         let (exit, output) = node.run(id, &container);
@@ -361,7 +366,8 @@ fn no_devices_are_created_in_a_volume_at_dev() {
     assert_eq!(fs::read_dir(&volume).unwrap().count(), 1);
 }
 
-/// CVE-2025-52565: another container could exchange such links while the console is mounted, and get a writable `/proc`.
+/// CVE-2025-52565: another container could swap links in `/dev` while the runtime mounts the console, and get a
+/// writable `/proc`.
 #[test]
 fn creating_a_terminal_follows_no_links() {
     let node = Node::new();
@@ -379,7 +385,7 @@ fn creating_a_terminal_follows_no_links() {
         mounts: vec![mount_at(
             destination,
             MountSource::Host(volume.clone()),
-            false,
+            WRITABLE,
         )],
         ..shell(script)
     };
@@ -431,10 +437,10 @@ fn a_user_namespace_refuses_unmapped_ids_and_privileged_containers() {
 #[test]
 fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
     let node = Node::new();
-    let first = 300_000;
+    let first_host_uid = 300_000;
     let description = SandboxDescription {
         hostname: "own".to_owned(),
-        first_user: Some(first),
+        first_user: Some(first_host_uid),
         users: 65_536,
         ..SandboxDescription::default()
     };
@@ -448,14 +454,14 @@ fn root_in_a_user_namespace_is_unprivileged_on_the_host() {
         echo x >/data/file; echo x >/tmp/file; echo x >/dev/null && echo ready; exec sleep 100";
     let container = ContainerDescription {
         namespaces: sandbox.namespaces(),
-        mounts: vec![mount_at("/data", MountSource::Host(volume.clone()), false)],
+        mounts: vec![mount_at("/data", MountSource::Host(volume.clone()), WRITABLE)],
         ..shell(script)
     };
     let kagero_containers::State::Running { pid, .. } = node.start("rootless", &container) else {
         panic!("the container is not running");
     };
     node.wait_for_output("rootless", "0\n0\n0\n0\n 0 300000 65536\nready\n");
-    assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), first);
+    assert_eq!(fs::metadata(format!("/proc/{pid}")).unwrap().uid(), first_host_uid);
     // Files in a volume are stored with the ids seen inside the pod, so that other pods can read them.
     assert_eq!(fs::metadata(volume.join("file")).unwrap().uid(), 0);
     let command = ["/bin/sh", "-c", "id -u; touch /tmp/new && echo done"]

@@ -17,7 +17,7 @@ use bytes::Bytes;
 #[derive(Debug, Default)]
 struct State {
     bucket: &'static str,
-    owner: &'static str,
+    access_key_id: &'static str,
     objects: Mutex<BTreeMap<String, Bytes>>,
 }
 
@@ -29,11 +29,11 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Serves a bucket on loopback. Only requests with the access key id `owner` are allowed.
-    pub(super) fn start(bucket: &'static str, owner: &'static str) -> Self {
+    /// Serves a bucket on loopback. Only requests with the access key id `access_key_id` are allowed.
+    pub(super) fn start(bucket: &'static str, access_key_id: &'static str) -> Self {
         let state = Arc::new(State {
             bucket,
-            owner,
+            access_key_id,
             ..State::default()
         });
         let data = web::Data::from(state.clone());
@@ -46,9 +46,9 @@ impl Server {
             .bind("127.0.0.1:0")
             .expect("loopback has a free port");
         let address = server.addrs()[0];
-        let running = server.run();
-        let handle = running.handle();
-        actix::spawn(running);
+        let server_task = server.run();
+        let handle = server_task.handle();
+        actix::spawn(server_task);
         Self {
             state,
             address,
@@ -70,7 +70,8 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        drop(self.handle.stop(false));
+        let graceful = false;
+        drop(self.handle.stop(graceful));
     }
 }
 
@@ -80,7 +81,7 @@ async fn handle_request(
     state: web::Data<State>,
 ) -> HttpResponse {
     let header = |name| request.headers().get(name).and_then(|h| h.to_str().ok());
-    let credential = format!("Credential={}/", state.owner);
+    let credential = format!("Credential={}/", state.access_key_id);
     if !header(header::AUTHORIZATION).is_some_and(|value| value.contains(&credential)) {
         let denied = "<Error><Code>AccessDenied</Code><Message>who are you?</Message></Error>";
         return HttpResponse::Forbidden().body(denied);
@@ -104,6 +105,7 @@ async fn handle_request(
                 .insert_header((header::ETAG, "\"1\""))
                 .finish()
         }
+        // A bulk delete.
         (&Method::POST, "") => {
             let text = String::from_utf8_lossy(&body);
             let key_elements = text.split("<Key>").skip(1);
@@ -129,7 +131,7 @@ async fn handle_request(
     }
 }
 
-/// Lists the objects with a prefix.
+/// Lists the objects whose keys start with the query's `prefix`, as XML.
 fn list_objects(objects: &BTreeMap<String, Bytes>, query: &str) -> String {
     let parameters = web::Query::<BTreeMap<String, String>>::from_query(query);
     let parameters = parameters.expect("the client sends a valid query");

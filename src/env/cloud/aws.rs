@@ -32,16 +32,16 @@ use super::{
 };
 use crate::env::clock::Clock;
 
-/// The prefix of a machine's id in Kubernetes' `spec.providerID`; `ZONE/INSTANCE` follows.
-const SCHEME: &str = "aws:///";
+/// The prefix of a machine's id in Kubernetes' `spec.providerID`. The full id is `aws:///ZONE/INSTANCE`.
+const ID_PREFIX: &str = "aws:///";
 /// The lifetime of a session with the metadata service: six hours, the maximum.
 const SESSION_SECONDS: &str = "21600";
 /// Credentials are renewed this long before they expire. AWS provides new credentials five minutes before the expiry.
 const CREDENTIALS_RENEWAL_MARGIN: Duration = Duration::from_secs(240);
 /// EC2's API: its name and version.
-const EC2: (&str, &str) = ("ec2", "2016-11-15");
+const EC2_API: (&str, &str) = ("ec2", "2016-11-15");
 /// The tag with which EC2 marks the machines of a scale set.
-const SET_TAG: &str = "aws:autoscaling:groupName";
+const SCALE_SET_TAG: &str = "aws:autoscaling:groupName";
 /// The maximum number of pages that are read from a list. Each page has up to 1,000 machines.
 const PAGES_MAX: usize = 10;
 
@@ -120,7 +120,7 @@ struct Reservation {
 struct Instance {
     instance_id: String,
     instance_type: String,
-    instance_state: State,
+    instance_state: InstanceState,
     placement: Placement,
     #[serde(default)]
     tag_set: Items<Tag>,
@@ -129,7 +129,7 @@ struct Instance {
 }
 
 #[derive(Debug, Deserialize)]
-struct State {
+struct InstanceState {
     name: String,
 }
 
@@ -176,7 +176,7 @@ impl Instance {
     fn power(&self) -> Option<Power> {
         match self.instance_state.name.as_str() {
             "pending" | "running" => Some(Power::On),
-            // The instance may have hibernated, so its processes may resume.
+            // The instance may have hibernated, so its processes may resume. `Stopping` covers that case.
             "stopped" if self.hibernation_options.configured => Some(Power::Stopping),
             "stopped" => Some(Power::Off),
             "terminated" => None,
@@ -193,14 +193,16 @@ impl Instance {
 /// The AWS client of this machine.
 pub struct Aws {
     web: Web,
-    /// The address of the metadata service that answers.
+    /// The URL of the metadata service that answered in [`Self::connect`].
     metadata: String,
+    /// See [`Urls::api`].
     api: String,
     identity: Identity,
     clock: Rc<dyn Clock>,
     /// The session token for the metadata service.
-    session: RefCell<String>,
-    role: RefCell<Option<Rc<RoleCredentials>>>,
+    session_token: RefCell<String>,
+    /// The cached credentials of the machine's role.
+    credentials: RefCell<Option<Rc<RoleCredentials>>>,
     /// Held while a scale set is resized, so that two concurrent increases do not overwrite each other.
     resize_lock: Mutex<()>,
 }
@@ -211,7 +213,7 @@ impl Aws {
         let mut last_error = CloudError("no address of the metadata service".to_owned());
         for metadata in urls.metadata {
             match open_session(&web, &metadata).await {
-                Ok(session) => {
+                Ok(session_token) => {
                     let mut aws = Self {
                         web,
                         metadata,
@@ -222,8 +224,8 @@ impl Aws {
                             availability_zone: String::new(),
                         },
                         clock,
-                        session: RefCell::new(session),
-                        role: RefCell::default(),
+                        session_token: RefCell::new(session_token),
+                        credentials: RefCell::default(),
                         resize_lock: Mutex::default(),
                     };
                     aws.read_identity().await?;
@@ -252,19 +254,19 @@ impl Aws {
             availability_zone,
             ..
         } = &self.identity;
-        format!("{SCHEME}{availability_zone}/{instance_id}")
+        format!("{ID_PREFIX}{availability_zone}/{instance_id}")
     }
 
     /// Reads a path from the metadata service; `None` if it does not exist. Starts a new session if the old one has
     /// expired.
     async fn read_metadata(&self, path: &str) -> Result<Option<web::Answer>, CloudError> {
         let url = format!("{}/latest/{path}", self.metadata);
-        let token = self.session.borrow().clone();
+        let token = self.session_token.borrow().clone();
         let mut answer = self.read_with_session(&url, &token).await?;
         if answer.status == StatusCode::UNAUTHORIZED {
             let new_token = open_session(&self.web, &self.metadata).await?;
             answer = self.read_with_session(&url, &new_token).await?;
-            *self.session.borrow_mut() = new_token;
+            *self.session_token.borrow_mut() = new_token;
         }
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
@@ -272,33 +274,33 @@ impl Aws {
         answer.ok_or_error().map(Some)
     }
 
-    async fn read_with_session(&self, url: &str, session: &str) -> Result<web::Answer, CloudError> {
+    async fn read_with_session(&self, url: &str, session_token: &str) -> Result<web::Answer, CloudError> {
         let request = self
             .web
             .get(url)
-            .header("X-aws-ec2-metadata-token", session);
+            .header("X-aws-ec2-metadata-token", session_token);
         self.web.send(request, METADATA_TIMEOUT).await
     }
 
     /// The credentials of the machine's role.
-    async fn role(&self) -> Result<Rc<RoleCredentials>, CloudError> {
-        const ROLES: &str = "meta-data/iam/security-credentials/";
+    async fn credentials(&self) -> Result<Rc<RoleCredentials>, CloudError> {
+        const ROLES_PATH: &str = "meta-data/iam/security-credentials/";
         let now = self.clock.wall();
-        let cached = self.role.borrow().clone();
-        let is_fresh = |role: &Rc<RoleCredentials>| {
-            let left = role.expiration.duration_since(now);
-            Duration::try_from(left).is_ok_and(|left| left > CREDENTIALS_RENEWAL_MARGIN)
+        let cached = self.credentials.borrow().clone();
+        let is_fresh = |credentials: &Rc<RoleCredentials>| {
+            let time_left = credentials.expiration.duration_since(now);
+            Duration::try_from(time_left).is_ok_and(|time_left| time_left > CREDENTIALS_RENEWAL_MARGIN)
         };
-        if let Some(role) = cached.filter(is_fresh) {
-            return Ok(role);
+        if let Some(credentials) = cached.filter(is_fresh) {
+            return Ok(credentials);
         }
         let no_role = || CloudError("this machine has no role (instance profile)".to_owned());
-        let names = self.read_metadata(ROLES).await?.ok_or_else(no_role)?;
+        let names = self.read_metadata(ROLES_PATH).await?.ok_or_else(no_role)?;
         let name = names.body.lines().next().ok_or_else(no_role)?;
-        let role = self.read_metadata(&format!("{ROLES}{name}")).await?;
-        let role: Rc<RoleCredentials> = Rc::new(role.ok_or_else(no_role)?.json()?);
-        *self.role.borrow_mut() = Some(role.clone());
-        Ok(role)
+        let credentials = self.read_metadata(&format!("{ROLES_PATH}{name}")).await?;
+        let credentials: Rc<RoleCredentials> = Rc::new(credentials.ok_or_else(no_role)?.json()?);
+        *self.credentials.borrow_mut() = Some(credentials.clone());
+        Ok(credentials)
     }
 
     /// Sends an action to one of the Query APIs of this machine's region.
@@ -328,30 +330,30 @@ impl Aws {
         headers: &[(&'static str, &'static str)],
         body: String,
     ) -> Result<web::Answer, CloudError> {
-        let role = self.role().await?;
-        let invalid = |error: &dyn std::fmt::Display| CloudError(error.to_string());
+        let credentials = self.credentials().await?;
+        let to_cloud_error = |error: &dyn std::fmt::Display| CloudError(error.to_string());
         let url = if self.api.is_empty() {
             let china_suffix = if region.starts_with("cn-") { ".cn" } else { "" };
             format!("https://{service}.{region}.amazonaws.com{china_suffix}/")
         } else {
             format!("{}/", self.api)
         };
-        let mut signed = HttpRequest::new(body.clone().into());
-        *signed.method_mut() = reqwest::Method::POST;
-        *signed.uri_mut() = url.parse::<Uri>().map_err(|error| invalid(&error))?;
+        let mut signed_request = HttpRequest::new(body.clone().into());
+        *signed_request.method_mut() = reqwest::Method::POST;
+        *signed_request.uri_mut() = url.parse::<Uri>().map_err(|error| to_cloud_error(&error))?;
         for &(name, value) in headers {
             let value = HeaderValue::from_static(value);
-            signed.headers_mut().insert(name, value);
+            signed_request.headers_mut().insert(name, value);
         }
         let credential = AwsCredential {
-            key_id: role.access_key_id.clone(),
-            secret_key: role.secret_access_key.clone(),
-            token: Some(role.token.clone()),
+            key_id: credentials.access_key_id.clone(),
+            secret_key: credentials.secret_access_key.clone(),
+            token: Some(credentials.token.clone()),
         };
         AwsAuthorizer::new(&credential, service.trim_start_matches("api."), region)
-            .try_authorize(&mut signed, None)
-            .map_err(|error| invalid(&error))?;
-        let request = self.web.post(&url).headers(signed.headers().clone());
+            .try_authorize(&mut signed_request, None)
+            .map_err(|error| to_cloud_error(&error))?;
+        let request = self.web.post(&url).headers(signed_request.headers().clone());
         self.web.send(request.body(body), API_TIMEOUT).await
     }
 
@@ -361,12 +363,12 @@ impl Aws {
         query: &[(&str, &str)],
     ) -> Result<Vec<Instance>, CloudError> {
         let mut instances = Vec::new();
-        let mut next: Option<String> = None;
+        let mut next_token: Option<String> = None;
         for _ in 0..PAGES_MAX {
-            let token = next.take();
-            let page = token.as_deref().map(|token| ("NextToken", token));
-            let query: Vec<_> = query.iter().copied().chain(page).collect();
-            let answer = self.call_api(EC2, "DescribeInstances", &query).await?;
+            let token = next_token.take();
+            let page_parameter = token.as_deref().map(|token| ("NextToken", token));
+            let query: Vec<_> = query.iter().copied().chain(page_parameter).collect();
+            let answer = self.call_api(EC2_API, "DescribeInstances", &query).await?;
             if !answer.status.is_success() {
                 let error = parse_error(&answer);
                 if error.code == "InvalidInstanceID.NotFound" {
@@ -374,11 +376,11 @@ impl Aws {
                 }
                 return Err(answer.to_error());
             }
-            let described: InstancesPage = parse_xml(&answer.body)?;
-            let reservations = described.reservation_set.item.into_iter();
+            let page: InstancesPage = parse_xml(&answer.body)?;
+            let reservations = page.reservation_set.item.into_iter();
             instances.extend(reservations.flat_map(|reservation| reservation.instances_set.item));
-            next = described.next_token.filter(|token| !token.is_empty());
-            if next.is_none() {
+            next_token = page.next_token.filter(|token| !token.is_empty());
+            if next_token.is_none() {
                 break;
             }
         }
@@ -412,7 +414,7 @@ fn parse_error(answer: &web::Answer) -> ApiError {
 
 /// Extracts the EC2 instance id from a machine id; `None` for a machine of another cloud.
 fn instance_id(machine: &str) -> Option<&str> {
-    let (_, instance) = machine.strip_prefix(SCHEME)?.split_once('/')?;
+    let (_, instance) = machine.strip_prefix(ID_PREFIX)?.split_once('/')?;
     Some(instance)
 }
 
@@ -440,9 +442,9 @@ impl Cloud for Aws {
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
         if let Some(action) = self.read_metadata("meta-data/spot/instance-action").await? {
             let SpotInterruption { time } = action.json()?;
-            let left = time.duration_since(self.clock.wall());
-            let within = Duration::try_from(left).unwrap_or_default();
-            return Ok(Some(Notice::Ends { within }));
+            let time_left = time.duration_since(self.clock.wall());
+            let within = Duration::try_from(time_left).unwrap_or_default();
+            return Ok(Some(Notice::Termination { within }));
         }
         let rebalance = self
             .read_metadata("meta-data/events/recommendations/rebalance")
@@ -457,7 +459,7 @@ impl Cloud for Aws {
     ) -> Result<InstanceStatus, CloudError> {
         // The API only knows its own region. It would report a running machine in another region as missing, so do not
         // ask about such a machine.
-        let region_prefix = format!("{SCHEME}{}", self.identity.region);
+        let region_prefix = format!("{ID_PREFIX}{}", self.identity.region);
         let id = instance_id(machine_id).filter(|_| machine_id.starts_with(&region_prefix));
         let Some(id) = id else {
             return Ok(InstanceStatus::Unknown);
@@ -474,11 +476,11 @@ impl Cloud for Aws {
             let name = instance.tag("Name").unwrap_or(&instance.instance_id);
             let zone = &instance.placement.availability_zone;
             Some(Machine {
-                id: format!("{SCHEME}{zone}/{}", instance.instance_id),
+                id: format!("{ID_PREFIX}{zone}/{}", instance.instance_id),
                 name: name.to_owned(),
                 pool: instance.tag(POOL_TAG)?.to_owned(),
                 power: instance.power()?,
-                set: instance.tag(SET_TAG).map(str::to_owned),
+                set: instance.tag(SCALE_SET_TAG).map(str::to_owned),
                 size: instance.instance_type,
             })
         });
@@ -497,7 +499,7 @@ impl Cloud for Aws {
         }
         let id = instance_id(&machine.id).unwrap_or_default();
         let answer = self
-            .call_api(EC2, "StartInstances", &[("InstanceId.1", id)])
+            .call_api(EC2_API, "StartInstances", &[("InstanceId.1", id)])
             .await?;
         if answer.status.is_success() {
             return Ok(Started::Yes);
@@ -520,7 +522,7 @@ impl Cloud for Aws {
             return self.terminate_in_set(id).await;
         }
         let answer = self
-            .call_api(EC2, "StopInstances", &[("InstanceId.1", id)])
+            .call_api(EC2_API, "StopInstances", &[("InstanceId.1", id)])
             .await?;
         answer.ok_or_error().map(drop)
     }

@@ -25,8 +25,8 @@ use super::{
 };
 use crate::env::clock::Clock;
 
-/// The prefix of a machine's id in Kubernetes' `spec.providerID`; the resource's id follows.
-const SCHEME: &str = "azure://";
+/// The prefix of a machine's id in Kubernetes' `spec.providerID`. Azure's resource id comes after the prefix.
+const ID_PREFIX: &str = "azure://";
 const EVENTS_PATH: &str = "/metadata/scheduledevents?api-version=2020-07-01";
 const IDENTITY_PATH: &str = "/metadata/instance/compute?api-version=2021-02-01";
 const TOKEN_PATH: &str = "/metadata/identity/oauth2/token?api-version=2018-02-01";
@@ -41,7 +41,7 @@ const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of pages that are read from a list. Each page has several hundred machines.
 const PAGES_MAX: usize = 20;
 /// Error codes with which Azure refuses a start for lack of capacity.
-const NO_CAPACITY: [&str; 5] = [
+const NO_CAPACITY_CODES: [&str; 5] = [
     "AllocationFailed",
     "ZonalAllocationFailed",
     "OverconstrainedAllocationRequest",
@@ -70,7 +70,7 @@ impl Default for Urls {
 /// This machine's metadata.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Compute {
+struct MachineMetadata {
     name: String,
     resource_id: String,
     subscription_id: String,
@@ -96,7 +96,7 @@ struct Event {
     resources: Vec<String>,
     #[serde(default)]
     event_status: String,
-    /// "" once the event has started.
+    /// The earliest time at which the event starts. Empty once the event has started.
     #[serde(default)]
     not_before: String,
 }
@@ -105,7 +105,7 @@ impl Event {
     /// Converts this event to a notice; `None` if the event's type is not relevant.
     fn notice(&self, now: Timestamp) -> Option<Notice> {
         match self.event_type.as_str() {
-            "Preempt" | "Terminate" | "Reboot" | "Redeploy" => Some(Notice::Ends {
+            "Preempt" | "Terminate" | "Reboot" | "Redeploy" => Some(Notice::Termination {
                 within: self.time_left(now),
             }),
             "Freeze" => Some(Notice::AtRisk),
@@ -115,17 +115,16 @@ impl Event {
 
     /// The time until the event starts. Zero if `not_before` cannot be parsed.
     fn time_left(&self, now: Timestamp) -> Duration {
-        let at = jiff::fmt::rfc2822::parse(&self.not_before);
-        let left = at.map(|at| at.timestamp().duration_since(now));
-        let left = left.unwrap_or_default();
-        Duration::try_from(left).unwrap_or_default()
+        let start = jiff::fmt::rfc2822::parse(&self.not_before);
+        let time_left = start.map(|start| start.timestamp().duration_since(now));
+        Duration::try_from(time_left.unwrap_or_default()).unwrap_or_default()
     }
 }
 
 #[derive(Debug, Deserialize)]
 struct Token {
     access_token: String,
-    /// Seconds since 1970, as text.
+    /// The time of the expiry in seconds since 1970, as text.
     expires_on: String,
 }
 
@@ -149,7 +148,7 @@ impl Resource {
     }
 
     /// Converts a listed scale set. `machines` are all existing machines.
-    fn as_set(&self, machines: &[Machine]) -> ScaleSet {
+    fn to_scale_set(&self, machines: &[Machine]) -> ScaleSet {
         let members = machines
             .iter()
             .filter(|machine| machine.set.as_ref() == Some(&self.id));
@@ -167,7 +166,7 @@ impl Resource {
 }
 
 /// The scale set that a listed machine belongs to.
-fn set_of(machine: &Resource) -> Option<&str> {
+fn scale_set_of(machine: &Resource) -> Option<&str> {
     machine.properties["virtualMachineScaleSet"]["id"].as_str()
 }
 
@@ -183,7 +182,7 @@ struct Page {
 pub struct Azure {
     web: Web,
     urls: Urls,
-    identity: Compute,
+    identity: MachineMetadata,
     clock: Rc<dyn Clock>,
     /// Whether a request for Scheduled Events has succeeded at least once.
     has_read_events: Cell<bool>,
@@ -202,8 +201,8 @@ impl Azure {
         mut urls: Urls,
         clock: Rc<dyn Clock>,
     ) -> Result<Self, CloudError> {
-        let request = metadata(web.get(&format!("{}{IDENTITY_PATH}", urls.metadata)));
-        let identity: Compute = web
+        let request = with_metadata_header(web.get(&format!("{}{IDENTITY_PATH}", urls.metadata)));
+        let identity: MachineMetadata = web
             .send(request, METADATA_TIMEOUT)
             .await?
             .ok_or_error()?
@@ -230,20 +229,20 @@ impl Azure {
 
     /// This machine's id.
     pub fn machine_id(&self) -> String {
-        id(&self.identity.resource_id)
+        to_machine_id(&self.identity.resource_id)
     }
 
     async fn token(&self) -> Result<String, CloudError> {
         let now = self.clock.wall();
         let cached = self.token.borrow().clone();
-        if let Some((token, _)) = cached.filter(|(_, until)| now < *until) {
+        if let Some((token, _)) = cached.filter(|(_, renew_at)| now < *renew_at) {
             return Ok(token);
         }
         let token = self.new_token(&format!("{}/", self.urls.api)).await?;
         let expiry = token.expires_on.parse().ok();
         let expiry = expiry.and_then(|seconds| Timestamp::from_second(seconds).ok());
-        let until = expiry.and_then(|expiry| expiry.checked_sub(TOKEN_RENEWAL_MARGIN).ok());
-        let entry = (token.access_token.clone(), until.unwrap_or(now));
+        let renew_at = expiry.and_then(|expiry| expiry.checked_sub(TOKEN_RENEWAL_MARGIN).ok());
+        let entry = (token.access_token.clone(), renew_at.unwrap_or(now));
         *self.token.borrow_mut() = Some(entry);
         Ok(token.access_token)
     }
@@ -251,10 +250,8 @@ impl Azure {
     /// Fetches a token that is valid for only one of Azure's services.
     async fn new_token(&self, service: &str) -> Result<Token, CloudError> {
         let url = format!("{}{TOKEN_PATH}&resource={service}", self.urls.metadata);
-        let answer = self
-            .web
-            .send(metadata(self.web.get(&url)), METADATA_TIMEOUT)
-            .await?;
+        let request = with_metadata_header(self.web.get(&url));
+        let answer = self.web.send(request, METADATA_TIMEOUT).await?;
         let answer = answer.ok_or_error().map_err(|CloudError(why)| {
             CloudError(format!(
                 "this machine has no managed identity that may ask Azure: {why}"
@@ -287,16 +284,16 @@ impl Azure {
         Ok(answer)
     }
 
-    /// The API's URL of a machine's subresource. The machine's id must begin with [`SCHEME`] and a slash.
-    fn resource_url(&self, machine: &str, part: &str) -> String {
-        let resource = machine.trim_start_matches(SCHEME);
-        format!("{}{resource}/{part}?{API_VERSION}", self.urls.api)
+    /// The API's URL of a machine's subresource. The machine's id must begin with [`ID_PREFIX`] and a slash.
+    fn resource_url(&self, machine: &str, subresource: &str) -> String {
+        let resource = machine.trim_start_matches(ID_PREFIX);
+        format!("{}{resource}/{subresource}?{API_VERSION}", self.urls.api)
     }
 
     /// A machine's status codes, such as `PowerState/running`; `None` if the machine is deleted.
-    async fn states(&self, machine: &str) -> Result<Option<Vec<String>>, CloudError> {
-        let view = self.resource_url(machine, "instanceView");
-        let answer = self.call_api(self.web.get(&view)).await?;
+    async fn status_codes(&self, machine: &str) -> Result<Option<Vec<String>>, CloudError> {
+        let url = self.resource_url(machine, "instanceView");
+        let answer = self.call_api(self.web.get(&url)).await?;
         if answer.status == StatusCode::NOT_FOUND {
             return Ok(None);
         }
@@ -310,7 +307,7 @@ impl Azure {
     async fn list(&self, url: String) -> Result<Option<Vec<Resource>>, CloudError> {
         let api = &self.urls.api;
         let mut next = Some(url);
-        let mut listed = Vec::new();
+        let mut resources = Vec::new();
         for _ in 0..PAGES_MAX {
             let Some(url) = next.take() else { break };
             let answer = self.call_api(self.web.get(&url)).await?;
@@ -318,10 +315,10 @@ impl Azure {
                 return Ok(None);
             }
             let page: Page = answer.ok_or_error()?.json()?;
-            listed.extend(page.value);
+            resources.extend(page.value);
             next = page.next_link.filter(|next| next.starts_with(api));
         }
-        Ok(Some(listed))
+        Ok(Some(resources))
     }
 
     /// Increases a scale set's size by `increase`. Azure responds before it has checked for capacity.
@@ -335,12 +332,10 @@ impl Azure {
             .json()?;
         let mut sku = current.sku;
         sku["capacity"] = json!(sku["capacity"].as_u64().unwrap_or_default() + increase);
-        let change = self
-            .web
-            .patch(&url)
-            .header("Content-Type", "application/json");
-        let change = change.body(json!({ "sku": sku }).to_string());
-        self.call_api(change).await
+        let request = self.web.patch(&url);
+        let request = request.header("Content-Type", "application/json");
+        let request = request.body(json!({ "sku": sku }).to_string());
+        self.call_api(request).await
     }
 
     /// Waits for the result of a start. Azure accepts the request first, and checks for capacity later.
@@ -368,28 +363,28 @@ impl Azure {
 }
 
 /// The machine id for a resource id. It is normalised, because Azure varies the case of the resource group's name.
-pub(super) fn id(resource: &str) -> String {
-    const GROUP: usize = 4; // /subscriptions/…/resourceGroups/NAME/…
+pub(super) fn to_machine_id(resource: &str) -> String {
+    const GROUP_INDEX: usize = 4; // /subscriptions/…/resourceGroups/NAME/…
     let mut parts: Vec<_> = resource.split('/').map(str::to_owned).collect();
-    if let Some(group) = parts.get_mut(GROUP) {
+    if let Some(group) = parts.get_mut(GROUP_INDEX) {
         group.make_ascii_lowercase();
     }
-    format!("{SCHEME}{}", parts.join("/"))
+    format!("{ID_PREFIX}{}", parts.join("/"))
 }
 
 /// Adds the header that the metadata service requires.
-fn metadata(request: RequestBuilder) -> RequestBuilder {
+fn with_metadata_header(request: RequestBuilder) -> RequestBuilder {
     request.header("Metadata", "true")
 }
 
 /// Converts a machine's status codes to its power state.
-fn power(states: &[String]) -> Power {
-    let has = |code: &str| states.iter().any(|state| state == code);
+fn power(status_codes: &[String]) -> Power {
+    let has = |wanted: &str| status_codes.iter().any(|code| code == wanted);
     if has("HibernationState/Hibernated") {
         return Power::Stopping;
     }
-    let mut states = states.iter();
-    match states.find_map(|state| state.strip_prefix("PowerState/")) {
+    let mut status_codes = status_codes.iter();
+    match status_codes.find_map(|code| code.strip_prefix("PowerState/")) {
         Some("running" | "starting") => Power::On,
         Some("deallocated" | "stopped") => Power::Off,
         None if has("ProvisioningState/creating") => Power::On,
@@ -399,9 +394,9 @@ fn power(states: &[String]) -> Power {
 
 /// Whether Azure failed to provision a machine, for example for lack of capacity. The machine stays in its scale set,
 /// and can be started like a stopped machine. Processes may still be running on the machine.
-fn has_failed_provisioning(states: &[String]) -> bool {
-    let any = |start: &str| states.iter().any(|state| state.starts_with(start));
-    any("ProvisioningState/failed") && !any("PowerState/")
+fn has_failed_provisioning(status_codes: &[String]) -> bool {
+    let has_prefix = |prefix: &str| status_codes.iter().any(|code| code.starts_with(prefix));
+    has_prefix("ProvisioningState/failed") && !has_prefix("PowerState/")
 }
 
 /// Interprets the immediate response to a start request.
@@ -419,7 +414,7 @@ fn start_error(error: &Value) -> Result<Started, CloudError> {
     let message = error["message"].as_str().unwrap_or_default();
     let text = format!("{code}: {message}");
     match code {
-        _ if NO_CAPACITY.contains(&code) => Ok(Started::NoCapacity(text)),
+        _ if NO_CAPACITY_CODES.contains(&code) => Ok(Started::NoCapacity(text)),
         // A later update of the same scale set has replaced this request, and includes its change.
         "OperationPreempted" => Ok(Started::Yes),
         _ => Err(CloudError(text)),
@@ -441,10 +436,8 @@ impl Cloud for Azure {
         // Use a token for registries only, because the usual token could also start and stop machines.
         let base = &self.urls.metadata;
         let url = format!("{base}{TOKEN_PATH}&resource=https://containerregistry.azure.net");
-        let answer = self
-            .web
-            .send(metadata(self.web.get(&url)), METADATA_TIMEOUT)
-            .await?;
+        let request = with_metadata_header(self.web.get(&url));
+        let answer = self.web.send(request, METADATA_TIMEOUT).await?;
         let Token { access_token, .. } = answer.ok_or_error()?.json()?;
         let form = format!("grant_type=access_token&service={host}&access_token={access_token}");
         let request = self.web.post(&format!("https://{host}/oauth2/exchange"));
@@ -461,7 +454,7 @@ impl Cloud for Azure {
             FIRST_EVENTS_TIMEOUT
         };
         let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
-        let request = metadata(self.web.get(&url));
+        let request = with_metadata_header(self.web.get(&url));
         let answer = self.web.send(request, timeout).await?;
         let events: Events = answer.ok_or_error()?.json()?;
         self.has_read_events.set(true);
@@ -476,13 +469,13 @@ impl Cloud for Azure {
         let termination_ids = notices
             .iter()
             .filter(|(event, notice)| {
-                matches!(notice, Notice::Ends { .. }) && event.event_status == "Scheduled"
+                matches!(notice, Notice::Termination { .. }) && event.event_status == "Scheduled"
             })
             .map(|(event, _)| event.event_id.clone());
         *self.termination_events.borrow_mut() = termination_ids.collect();
-        let soonest = notices.iter().map(|(_, notice)| *notice);
-        Ok(soonest.min_by_key(|notice| match notice {
-            Notice::Ends { within } => *within,
+        let own_notices = notices.iter().map(|(_, notice)| *notice);
+        Ok(own_notices.min_by_key(|notice| match notice {
+            Notice::Termination { within } => *within,
             Notice::AtRisk => Duration::MAX,
         }))
     }
@@ -495,7 +488,7 @@ impl Cloud for Azure {
         let starts = events.iter().map(|id| json!({ "EventId": id }));
         let body = json!({ "StartRequests": starts.collect::<Vec<_>>() });
         let url = format!("{}{EVENTS_PATH}", self.urls.metadata);
-        let request = metadata(self.web.post(&url)).body(body.to_string());
+        let request = with_metadata_header(self.web.post(&url)).body(body.to_string());
         let answer = self.web.send(request, METADATA_TIMEOUT).await?;
         answer.ok_or_error().map(drop)
     }
@@ -506,46 +499,47 @@ impl Cloud for Azure {
         _: &str,
     ) -> Result<InstanceStatus, CloudError> {
         // A node can report any machine id. The id `azure://.example.com/` would send our token to another host.
-        let resource = machine_id.strip_prefix(SCHEME);
+        let resource = machine_id.strip_prefix(ID_PREFIX);
         if !resource.is_some_and(|resource| resource.starts_with('/')) {
             return Ok(InstanceStatus::Unknown);
         }
-        let states = self.states(machine_id).await?;
-        Ok(InstanceStatus::of(states.as_deref().map(power)))
+        let status_codes = self.status_codes(machine_id).await?;
+        Ok(InstanceStatus::of(status_codes.as_deref().map(power)))
     }
 
     async fn machines(&self) -> Result<Option<Vec<Machine>>, CloudError> {
-        let Compute {
+        let MachineMetadata {
             subscription_id,
             resource_group_name,
             ..
         } = &self.identity;
-        let compute = format!(
+        let compute_url = format!(
             "{}/subscriptions/{subscription_id}/resourceGroups/{resource_group_name}/providers/Microsoft.Compute",
             self.urls.api
         );
-        let sets = self.list(format!("{compute}/virtualMachineScaleSets?{API_VERSION}"));
+        let sets = self.list(format!("{compute_url}/virtualMachineScaleSets?{API_VERSION}"));
         // In a cluster without scale sets, the identity need not have permission to list them.
         let mut sets = sets.await?.unwrap_or_default();
         sets.retain(|set| set.pool().is_some());
-        let machines = self.list(format!("{compute}/virtualMachines?{API_VERSION}"));
+        let machines = self.list(format!("{compute_url}/virtualMachines?{API_VERSION}"));
         let forbidden = || {
             CloudError(format!(
                 "this machine's identity may not list the machines of {resource_group_name}"
             ))
         };
-        let mut members = Vec::new();
+        let mut members = Vec::new(); // (pool, id of the scale set, machine)
         for machine in machines.await?.ok_or_else(forbidden)? {
             // A machine does not inherit its scale set's tag, so the set's tag is used as a fallback.
-            let set = set_of(&machine).map(str::to_owned);
-            let is_same_set =
-                |other: &&Resource| set.as_ref().is_some_and(|set| id(set) == id(&other.id));
+            // `to_machine_id` normalises the ids of scale sets too, so that they can be compared.
+            let set_id = scale_set_of(&machine).map(to_machine_id);
+            let is_same_set = |set: &&Resource| set_id == Some(to_machine_id(&set.id));
             let set = sets.iter().find(is_same_set);
             let pool = machine.pool().or_else(|| set?.pool()).map(str::to_owned);
             members.extend(pool.map(|pool| (pool, set.map(|set| set.id.clone()), machine)));
         }
         for set in &sets {
             let pool = set.pool().unwrap_or_default();
+            // The list above has only the machines of flexible sets. Other sets have their own lists.
             if set.properties["orchestrationMode"] != "Flexible" {
                 let url = format!("{}{}/virtualMachines?{API_VERSION}", self.urls.api, set.id);
                 let machines = self.list(url).await?.into_iter().flatten();
@@ -553,17 +547,17 @@ impl Cloud for Azure {
             }
         }
         let machines = members.into_iter().map(async |(pool, set, machine)| {
-            let id = id(&machine.id);
+            let id = to_machine_id(&machine.id);
             let size = machine.properties["hardwareProfile"]["vmSize"].as_str();
             let size = size.or_else(|| machine.sku["name"].as_str());
-            Ok::<_, CloudError>(self.states(&id).await?.map(|states| Machine {
+            Ok::<_, CloudError>(self.status_codes(&id).await?.map(|codes| Machine {
                 name: machine.name.clone(),
                 pool,
                 size: size.unwrap_or_default().to_owned(),
-                power: if has_failed_provisioning(&states) {
+                power: if has_failed_provisioning(&codes) {
                     Power::Off
                 } else {
-                    power(&states)
+                    power(&codes)
                 },
                 set,
                 id,
@@ -571,7 +565,7 @@ impl Cloud for Azure {
         });
         let machines = try_join_all(machines).await?;
         let mut machines: Vec<_> = machines.into_iter().flatten().collect();
-        let sets = sets.into_iter().map(|set| set.as_set(&machines));
+        let sets = sets.into_iter().map(|set| set.to_scale_set(&machines));
         let placeholders: Vec<_> = sets.flat_map(ScaleSet::placeholders).collect();
         machines.extend(placeholders);
         Ok(Some(machines))
@@ -585,15 +579,15 @@ impl Cloud for Azure {
             // Setting the same size again makes Azure retry, and the outcome shows why the machine is missing.
             return self.wait_for_start(&self.resize(set, 0).await?).await;
         }
-        let start = self.resource_url(&machine.id, "start");
-        let answer = self.call_api(self.web.post(&start).body("")).await?;
+        let url = self.resource_url(&machine.id, "start");
+        let answer = self.call_api(self.web.post(&url).body("")).await?;
         self.wait_for_start(&answer).await
     }
 
     async fn stop(&self, machine: &Machine) -> Result<(), CloudError> {
         // A machine that is only powered off, and not deallocated, still costs money.
-        let stop = self.resource_url(&machine.id, "deallocate");
-        let answer = self.call_api(self.web.post(&stop).body("")).await?;
+        let url = self.resource_url(&machine.id, "deallocate");
+        let answer = self.call_api(self.web.post(&url).body("")).await?;
         answer.ok_or_error().map(drop)
     }
 }

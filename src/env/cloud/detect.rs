@@ -22,7 +22,7 @@ pub const DMI_PATH: &str = "/sys/class/dmi/id";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The chassis asset tag of every Azure machine. The vendor name alone would also match Hyper-V outside Azure.
-const AZURE_CHASSIS: &str = "7783-7084-3265-9085-8269-3286-77";
+const AZURE_CHASSIS_TAG: &str = "7783-7084-3265-9085-8269-3286-77";
 
 /// A supported cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,23 +36,23 @@ pub enum Provider {
 }
 
 /// The connected cloud, and this machine's id in it.
-pub type Connected = (Rc<dyn Cloud>, String);
+pub type CloudAndMachineId = (Rc<dyn Cloud>, String);
 
-/// Detects this machine's cloud from the firmware's tables in the folder `dmi`.
-pub fn provider(dmi: &Path) -> Option<Provider> {
-    let read = |name: &str| fs::read_to_string(dmi.join(name)).unwrap_or_default();
-    if read("chassis_asset_tag").trim() == AZURE_CHASSIS {
+/// Detects this machine's cloud from the firmware's tables in the folder `dmi_dir`.
+pub fn provider(dmi_dir: &Path) -> Option<Provider> {
+    let read = |name: &str| fs::read_to_string(dmi_dir.join(name)).unwrap_or_default();
+    if read("chassis_asset_tag").trim() == AZURE_CHASSIS_TAG {
         return Some(Provider::Azure);
     }
-    // Machines on Xen only name Amazon in the firmware's version: `4.11.amazon`.
+    // On older EC2 machines, which run on Xen, only the firmware's version mentions Amazon: `4.11.amazon`.
     if read("sys_vendor").trim() == "Amazon EC2" || read("bios_version").contains("amazon") {
         return Some(Provider::Aws);
     }
     (read("product_name").trim() == "Google Compute Engine").then_some(Provider::Gcp)
 }
 
-/// Connects to a cloud. Right after a machine's start its metadata service may need some seconds.
-pub async fn connect(provider: Provider, clock: Rc<dyn Clock>) -> Result<Connected, CloudError> {
+/// Connects to a cloud. Retries for a while, because the metadata service may not answer right after a boot.
+pub async fn connect(provider: Provider, clock: Rc<dyn Clock>) -> Result<CloudAndMachineId, CloudError> {
     let started_at = Instant::now();
     let web = Web::new()?;
     loop {
@@ -71,7 +71,7 @@ pub async fn connect_with(
     web: Web,
     provider: Provider,
     clock: Rc<dyn Clock>,
-) -> Result<Connected, CloudError> {
+) -> Result<CloudAndMachineId, CloudError> {
     Ok(match provider {
         Provider::Azure => {
             let azure = Azure::connect(web, azure::Urls::default(), clock).await?;
@@ -98,16 +98,16 @@ mod tests {
     #[test]
     fn the_cloud_is_detected_from_the_firmware() {
         for (file, text, expected) in [
-            ("chassis_asset_tag", AZURE_CHASSIS, Some(Provider::Azure)),
+            ("chassis_asset_tag", AZURE_CHASSIS_TAG, Some(Provider::Azure)),
             ("sys_vendor", "Amazon EC2", Some(Provider::Aws)),
             ("bios_version", "4.11.amazon", Some(Provider::Aws)),
             ("product_name", "Google Compute Engine", Some(Provider::Gcp)),
             ("sys_vendor", "Microsoft Corporation", None),
             ("sys_vendor", "QEMU", None),
         ] {
-            let dmi = tempfile::tempdir().unwrap();
-            fs::write(dmi.path().join(file), format!("{text}\n")).unwrap();
-            assert_eq!(provider(dmi.path()), expected, "{file}: {text}");
+            let dmi_dir = tempfile::tempdir().unwrap();
+            fs::write(dmi_dir.path().join(file), format!("{text}\n")).unwrap();
+            assert_eq!(provider(dmi_dir.path()), expected, "{file}: {text}");
         }
         assert_eq!(provider(Path::new("/nowhere")), None);
     }

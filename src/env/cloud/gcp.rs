@@ -22,8 +22,8 @@ use super::{
     registries,
 };
 
-/// The prefix of a machine's id in Kubernetes' `spec.providerID`; `PROJECT/ZONE/NAME` follows.
-const SCHEME: &str = "gce://";
+/// The prefix of a machine's id in Kubernetes' `spec.providerID`. The full id is `gce://PROJECT/ZONE/NAME`.
+const ID_PREFIX: &str = "gce://";
 /// The minimum time between a preemption notice and the termination. Machines with a `preemptionNoticeDuration` get
 /// 120 s, but the metadata server does not report that setting.
 const PREEMPTION_NOTICE: Duration = Duration::from_secs(30);
@@ -35,9 +35,9 @@ const START_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of pages that are read from a list. Each page has up to 500 machines.
 const PAGES_MAX: usize = 20;
 /// The name of the collection of scale sets in Google's API.
-const GROUPS: &str = "instanceGroupManagers";
+const GROUPS_COLLECTION: &str = "instanceGroupManagers";
 /// Error codes with which Google refuses a start for lack of capacity.
-const NO_CAPACITY: [&str; 3] = [
+const NO_CAPACITY_CODES: [&str; 3] = [
     "ZONE_RESOURCE_POOL_EXHAUSTED",
     "ZONE_RESOURCE_POOL_EXHAUSTED_WITH_DETAILS",
     "STOCKOUT",
@@ -83,17 +83,17 @@ struct Instance {
 #[derive(Debug, Default, Deserialize)]
 struct Metadata {
     #[serde(default)]
-    items: Vec<Item>,
+    items: Vec<MetadataItem>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Item {
+struct MetadataItem {
     key: String,
     #[serde(default)]
     value: String,
 }
 
-/// A scale set.
+/// A scale set, which Google calls a managed instance group.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Group {
@@ -118,7 +118,7 @@ impl Instance {
 
     /// The scale set that created the instance, as `ZONE/instanceGroupManagers/NAME`. `None` if the instance belongs to
     /// no set, or to a regional set.
-    fn set(&self) -> Option<String> {
+    fn scale_set(&self) -> Option<String> {
         let mut items = self.metadata.items.iter();
         let created_by = items.find(|item| item.key == "created-by")?;
         let (_, set) = created_by.value.split_once("/zones/")?;
@@ -129,7 +129,7 @@ impl Instance {
 /// The machines or the scale sets of one zone.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Zone {
+struct ZoneResources {
     #[serde(default)]
     instances: Vec<Instance>,
     #[serde(default)]
@@ -140,7 +140,7 @@ struct Zone {
 #[serde(rename_all = "camelCase")]
 struct Page {
     #[serde(default)]
-    items: BTreeMap<String, Zone>,
+    items: BTreeMap<String, ZoneResources>,
     #[serde(default)]
     next_page_token: Option<String>,
 }
@@ -163,12 +163,12 @@ pub struct Gcp {
 impl Gcp {
     /// Creates the client, and reads this machine's identity from the metadata server.
     pub async fn connect(web: Web, urls: Urls) -> Result<Self, CloudError> {
-        let read_metadata = async |path: &str| metadata(&web, &urls, path).await;
-        let zone = read_metadata("instance/zone").await?;
+        let read = async |path: &str| read_metadata(&web, &urls, path).await;
+        let zone = read("instance/zone").await?;
         Ok(Self {
-            project: read_metadata("project/project-id").await?,
+            project: read("project/project-id").await?,
             zone: last_segment(&zone).to_owned(),
-            name: read_metadata("instance/name").await?,
+            name: read("instance/name").await?,
             preempted_at: Cell::new(None),
             token: RefCell::default(),
             resize_lock: Mutex::default(),
@@ -179,16 +179,16 @@ impl Gcp {
 
     /// This machine's id.
     pub fn machine_id(&self) -> String {
-        format!("{SCHEME}{}/{}/{}", self.project, self.zone, self.name)
+        format!("{ID_PREFIX}{}/{}/{}", self.project, self.zone, self.name)
     }
 
     async fn token(&self) -> Result<String, CloudError> {
         let cached = self.token.borrow().clone();
-        if let Some((token, _)) = cached.filter(|(_, until)| Instant::now() < *until) {
+        if let Some((token, _)) = cached.filter(|(_, renew_at)| Instant::now() < *renew_at) {
             return Ok(token);
         }
         let path = "instance/service-accounts/default/token";
-        let answer = metadata(&self.web, &self.urls, path).await;
+        let answer = read_metadata(&self.web, &self.urls, path).await;
         let answer = answer.map_err(|CloudError(why)| {
             CloudError(format!("this machine has no service account: {why}"))
         })?;
@@ -217,7 +217,7 @@ impl Gcp {
 
     /// The API's address of a machine; `None` for a machine of another cloud.
     fn resource_url(&self, machine: &str) -> Option<String> {
-        let mut parts = machine.strip_prefix(SCHEME)?.splitn(3, '/');
+        let mut parts = machine.strip_prefix(ID_PREFIX)?.splitn(3, '/');
         let (project, zone, name) = (parts.next()?, parts.next()?, parts.next()?);
         let api = &self.urls.api;
         Some(format!(
@@ -226,7 +226,7 @@ impl Gcp {
     }
 
     /// Lists a collection in all zones of the project. `query` is empty or begins with `&`.
-    async fn list(&self, collection: &str, query: &str) -> Result<Vec<Zone>, CloudError> {
+    async fn list(&self, collection: &str, query: &str) -> Result<Vec<ZoneResources>, CloudError> {
         let (api, project) = (&self.urls.api, &self.project);
         let url = format!(
             "{api}/compute/v1/projects/{project}/aggregated/{collection}?maxResults=500{query}"
@@ -235,10 +235,10 @@ impl Gcp {
         let mut next: Option<String> = None;
         for _ in 0..PAGES_MAX {
             let token = next.take();
-            let page = token.map_or_else(String::new, |token| format!("&pageToken={token}"));
-            let answer = self.call_api(self.web.get(&format!("{url}{page}"))).await?;
-            if answer.status == StatusCode::FORBIDDEN && collection == GROUPS {
-                break; // the account may only manage single machines
+            let page_query = token.map_or_else(String::new, |token| format!("&pageToken={token}"));
+            let answer = self.call_api(self.web.get(&format!("{url}{page_query}"))).await?;
+            if answer.status == StatusCode::FORBIDDEN && collection == GROUPS_COLLECTION {
+                break; // not an error: the account may be limited to machines outside scale sets
             }
             let page: Page = answer.ok_or_error()?.json()?;
             zones.extend(page.items.into_values());
@@ -253,10 +253,11 @@ impl Gcp {
     /// Returns a placeholder for each machine that a scale set is about to create or could still add. `machines` are
     /// the existing machines.
     async fn placeholders(&self, machines: &[Machine]) -> Result<Vec<Machine>, CloudError> {
-        let zones = self.list(GROUPS, "").await?;
+        let zones = self.list(GROUPS_COLLECTION, "").await?;
         let groups = zones
             .into_iter()
             .flat_map(|zone| zone.instance_group_managers);
+        // A regional set has no zone, and is not supported.
         let sets = groups.filter(|group| !group.zone.is_empty());
         let sets = sets.filter_map(|group| {
             let id = format!(
@@ -309,20 +310,20 @@ impl Gcp {
 
     /// Why a scale set has not created its next machine, if there was an error. The set retries automatically.
     async fn last_launch_result(&self, set: &str) -> Result<Started, CloudError> {
-        let list = format!("{}/listManagedInstances", self.group_url(set));
-        let answer = self.call_api(self.web.post(&list).body("")).await?;
+        let url = format!("{}/listManagedInstances", self.group_url(set));
+        let answer = self.call_api(self.web.post(&url).body("")).await?;
         let list: Value = answer.ok_or_error()?.json()?;
         let machines = list["managedInstances"].as_array().into_iter().flatten();
-        let creating = machines.filter(|machine| {
+        let pending_machines = machines.filter(|machine| {
             let action = machine["currentAction"].as_str();
             action.is_some_and(|action| action.contains("CREATING"))
         });
-        let mut errors = creating.map(|machine| &machine["lastAttempt"]["errors"]);
+        let mut errors = pending_machines.map(|machine| &machine["lastAttempt"]["errors"]);
         let error = errors.find(|error| error["errors"][0].is_object());
         error.map_or(Ok(Started::Yes), start_error)
     }
 
-    /// Starts or stops a machine; returns the operation.
+    /// Starts or stops a machine. The answer describes the long-running operation that Google has begun.
     async fn instance_action(
         &self,
         machine: &Machine,
@@ -337,7 +338,7 @@ impl Gcp {
 
 /// Reads from the metadata server. The request needs the header `Metadata-Flavor`. The response must have the same
 /// header, which shows that the response really comes from Google's metadata server.
-async fn metadata(web: &Web, urls: &Urls, path: &str) -> Result<String, CloudError> {
+async fn read_metadata(web: &Web, urls: &Urls, path: &str) -> Result<String, CloudError> {
     const FLAVOR: &str = "Metadata-Flavor";
     let url = format!("{}/computeMetadata/v1/{path}", urls.metadata);
     let request = web.get(&url).header(FLAVOR, "Google");
@@ -366,7 +367,7 @@ fn start_error(error: &Value) -> Result<Started, CloudError> {
         .as_str()
         .or_else(|| error["message"].as_str());
     let text = format!("{code}: {}", message.unwrap_or_default());
-    if NO_CAPACITY.contains(&code) {
+    if NO_CAPACITY_CODES.contains(&code) {
         Ok(Started::NoCapacity(text))
     } else {
         Err(CloudError(text))
@@ -383,14 +384,14 @@ impl Cloud for Gcp {
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        if metadata(&self.web, &self.urls, "instance/preempted").await? == "TRUE" {
-            let since = self.preempted_at.get().unwrap_or_else(Instant::now);
-            self.preempted_at.set(Some(since));
-            let within = PREEMPTION_NOTICE.saturating_sub(since.elapsed());
-            return Ok(Some(Notice::Ends { within }));
+        if read_metadata(&self.web, &self.urls, "instance/preempted").await? == "TRUE" {
+            let first_seen_at = self.preempted_at.get().unwrap_or_else(Instant::now);
+            self.preempted_at.set(Some(first_seen_at));
+            let within = PREEMPTION_NOTICE.saturating_sub(first_seen_at.elapsed());
+            return Ok(Some(Notice::Termination { within }));
         }
         self.preempted_at.set(None);
-        let maintenance = metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
+        let maintenance = read_metadata(&self.web, &self.urls, "instance/maintenance-event").await?;
         Ok(match maintenance.as_str() {
             // Most machines get this warning an hour before the maintenance, but the response contains no time.
             "TERMINATE_ON_HOST_MAINTENANCE" | "MIGRATE_ON_HOST_MAINTENANCE" => Some(Notice::AtRisk),
@@ -422,11 +423,11 @@ impl Cloud for Gcp {
             let pool = instance.labels.get(POOL_TAG)?.clone();
             let zone = last_segment(&instance.zone);
             Some(Machine {
-                id: format!("{SCHEME}{}/{zone}/{}", self.project, instance.name),
+                id: format!("{ID_PREFIX}{}/{zone}/{}", self.project, instance.name),
                 pool,
                 size: last_segment(&instance.machine_type).to_owned(),
                 power: instance.power(),
-                set: instance.set(),
+                set: instance.scale_set(),
                 name: instance.name,
             })
         });

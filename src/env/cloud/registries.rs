@@ -18,7 +18,7 @@ pub async fn pull_secret(
     image: &str,
     secrets: &[Vec<u8>],
 ) -> Result<Option<Vec<u8>>, CloudError> {
-    let has_own_password = credentials_of(secrets).is_ok_and(|own| own.password(image).is_some());
+    let has_own_password = credentials_of(secrets).is_ok_and(|credentials| credentials.password(image).is_some());
     let Some(image) = image
         .parse::<Reference>()
         .ok()
@@ -33,7 +33,7 @@ pub async fn pull_secret(
     }))
 }
 
-/// The region of `ACCOUNT.dkr.ecr.REGION.amazonaws.com`.
+/// Returns the region if `host` is an AWS registry (ECR): `ACCOUNT.dkr.ecr.REGION.amazonaws.com`.
 pub(super) fn ecr_region(host: &str) -> Option<&str> {
     let china_host = host.strip_suffix(".cn");
     let (_, region) = china_host
@@ -41,11 +41,11 @@ pub(super) fn ecr_region(host: &str) -> Option<&str> {
         .strip_suffix(".amazonaws.com")?
         .split_once(".dkr.ecr.")?;
     // Accept only region names such as `eu-west-1`. Any AWS customer can create hosts under names like `s3-eu-west-1`.
-    let (area, _) = region.split_once('-')?;
-    let is_area = area.len() == 2 && area.bytes().all(|letter| letter.is_ascii_lowercase());
+    let (region_prefix, _) = region.split_once('-')?;
+    let is_valid_prefix = region_prefix.len() == 2 && region_prefix.bytes().all(|letter| letter.is_ascii_lowercase());
     // Other companies operate `amazonaws.com.cn`, so that domain is accepted only together with a Chinese region.
-    let is_own_domain = china_host.is_some() == (area == "cn");
-    (is_area && is_own_domain && !region.contains('.')).then_some(region)
+    let domain_matches_region = china_host.is_some() == (region_prefix == "cn");
+    (is_valid_prefix && domain_matches_region && !region.contains('.')).then_some(region)
 }
 
 pub(super) fn is_azure_registry(host: &str) -> bool {

@@ -1,8 +1,9 @@
 //! [`ScaleSet`]: a group of identical machines that the cloud creates and deletes itself. This is Azure's term; AWS
 //! calls it an Auto Scaling group, and Google a managed instance group.
 //!
-//! Kagero only sets the group's size. A machine that the set could still create is listed as a placeholder, and
-//! "starting" a placeholder grows the set. So the same code can grow a pool of single machines or a pool of scale sets.
+//! Kagero only chooses how many machines the set has. A machine that the set could still create is listed as a
+//! placeholder, and "starting" a placeholder grows the set. So the same code can grow a pool of single machines or a
+//! pool of scale sets.
 
 use super::{Machine, Power};
 
@@ -31,8 +32,8 @@ pub(super) struct ScaleSet {
 impl ScaleSet {
     /// Returns a placeholder for each machine that the set is about to create or could still add.
     pub(super) fn placeholders(self) -> impl Iterator<Item = Machine> {
-        let last = self.max.min(self.desired.saturating_add(PLACEHOLDERS_MAX));
-        (self.current + 1..=last).map(move |number| Machine {
+        let last_number = self.max.min(self.desired.saturating_add(PLACEHOLDERS_MAX));
+        (self.current + 1..=last_number).map(move |number| Machine {
             id: format!("{}#{number}", self.id),
             name: format!("{} (number {number})", self.name),
             pool: self.pool.clone(),

@@ -21,7 +21,7 @@ pub const SCHEDULE_PATH: &str = "/run/systemd/shutdown/scheduled";
 /// Timeout for systemd's answer. The timeout is short, because this process may have little time left to stop.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether this machine is shutting down now.
+/// Whether this machine is shutting down now. `systemctl` is the name or path of that program.
 pub async fn is_shutting_down(systemctl: &str) -> bool {
     let output = Command::new(systemctl)
         .arg("is-system-running")
@@ -37,13 +37,13 @@ pub async fn is_shutting_down(systemctl: &str) -> bool {
 }
 
 /// Wraps a cloud, and also reports a shutdown of the operating system as a notice.
-pub struct WithShutdown {
+pub struct WithShutdownNotices {
     cloud: Rc<dyn Cloud>,
     clock: Rc<dyn Clock>,
     schedule_path: PathBuf,
 }
 
-impl WithShutdown {
+impl WithShutdownNotices {
     /// Wraps `cloud`. `schedule_path` is the file in which systemd announces a shutdown.
     pub fn new(cloud: Rc<dyn Cloud>, clock: Rc<dyn Clock>, schedule_path: &Path) -> Self {
         Self {
@@ -57,26 +57,26 @@ impl WithShutdown {
     fn time_until_shutdown(&self) -> Option<Duration> {
         let text = std::fs::read_to_string(&self.schedule_path).ok()?;
         let micros = text.lines().find_map(|line| line.strip_prefix("USEC="))?;
-        let at = Timestamp::from_microsecond(micros.parse().ok()?).ok()?;
-        let left = at.duration_since(self.clock.wall());
-        Some(Duration::try_from(left).unwrap_or_default())
+        let shutdown_time = Timestamp::from_microsecond(micros.parse().ok()?).ok()?;
+        let time_left = shutdown_time.duration_since(self.clock.wall());
+        Some(Duration::try_from(time_left).unwrap_or_default())
     }
 }
 
 #[async_trait(?Send)]
-impl Cloud for WithShutdown {
+impl Cloud for WithShutdownNotices {
     async fn registry_login(&self, host: &str) -> Result<Option<RegistryLogin>, CloudError> {
         self.cloud.registry_login(host).await
     }
 
     async fn notice(&self) -> Result<Option<Notice>, CloudError> {
-        let planned = self.time_until_shutdown();
-        match (self.cloud.notice().await, planned) {
-            (Ok(Some(Notice::Ends { within })), Some(planned)) => {
-                let within = within.min(planned);
-                Ok(Some(Notice::Ends { within }))
+        let until_shutdown = self.time_until_shutdown();
+        match (self.cloud.notice().await, until_shutdown) {
+            (Ok(Some(Notice::Termination { within })), Some(until_shutdown)) => {
+                let within = within.min(until_shutdown);
+                Ok(Some(Notice::Termination { within }))
             }
-            (_, Some(within)) => Ok(Some(Notice::Ends { within })),
+            (_, Some(within)) => Ok(Some(Notice::Termination { within })),
             (answer, None) => answer,
         }
     }
@@ -119,12 +119,12 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("scheduled");
         let clock = Rc::new(SystemClock::new());
-        let cloud = WithShutdown::new(Rc::new(NoCloud), clock.clone(), &file);
+        let cloud = WithShutdownNotices::new(Rc::new(NoCloud), clock.clone(), &file);
         assert_eq!(cloud.notice().await, Ok(None));
-        let at = clock.wall() + Duration::from_secs(300);
-        let text = format!("USEC={}\nWARN_WALL=1\nMODE=poweroff\n", at.as_microsecond());
+        let shutdown_time = clock.wall() + Duration::from_secs(300);
+        let text = format!("USEC={}\nWARN_WALL=1\nMODE=poweroff\n", shutdown_time.as_microsecond());
         std::fs::write(&file, text).unwrap();
-        let Ok(Some(Notice::Ends { within })) = cloud.notice().await else {
+        let Ok(Some(Notice::Termination { within })) = cloud.notice().await else {
             panic!("a planned shutdown must be a notice");
         };
         assert!((290..=300).contains(&within.as_secs()), "{within:?}");

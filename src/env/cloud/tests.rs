@@ -50,7 +50,7 @@ async fn gcp(fake: &Server) -> Gcp {
 /// The seconds until the machine is terminated.
 fn seconds_left(notice: Option<Notice>) -> u64 {
     match notice {
-        Some(Notice::Ends { within }) => within.as_secs(),
+        Some(Notice::Termination { within }) => within.as_secs(),
         other => panic!("expected a termination notice, got {other:?}"),
     }
 }
@@ -63,6 +63,7 @@ fn in_seconds(seconds: u64) -> Timestamp {
 #[actix::test]
 async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
     let fake = Server::start();
+    // The client runs on the machine `n1`. Azure answers the first request for events slowly.
     fake.state().next_events_delay = Some(Duration::from_millis(300));
     let cloud = azure(&fake).await;
     assert_eq!(cloud.notice().await, Ok(None));
@@ -94,8 +95,8 @@ async fn azure_reports_only_this_machines_events_and_acknowledges_them() {
         "Scheduled",
         Some(in_seconds(30)),
     ));
-    let left = seconds_left(cloud.notice().await.unwrap());
-    assert!((27..=30).contains(&left), "{left}");
+    let seconds = seconds_left(cloud.notice().await.unwrap());
+    assert!((27..=30).contains(&seconds), "{seconds}");
     assert!(fake.state().acknowledged.is_empty());
     cloud.acknowledge().await.unwrap();
     assert_eq!(
@@ -113,12 +114,13 @@ async fn aws_reports_notices_even_after_its_metadata_session_has_expired() {
     let cloud = aws(&fake).await;
     assert_eq!(cloud.machine_id(), "aws:///eu-west-1a/i-n1");
     assert_eq!(cloud.notice().await, Ok(None));
+    // Make the metadata session expire.
     fake.state().token += 1;
     fake.state().rebalance = Some(r#"{"noticeTime": "2026-11-05T08:22:00Z"}"#.to_owned());
     assert_eq!(cloud.notice().await, Ok(Some(Notice::AtRisk)));
     fake.state().terminations = [("n1".to_owned(), in_seconds(120))].into();
-    let left = seconds_left(cloud.notice().await.unwrap());
-    assert!((117..=120).contains(&left), "{left}");
+    let seconds = seconds_left(cloud.notice().await.unwrap());
+    assert!((117..=120).contains(&seconds), "{seconds}");
 }
 
 #[actix::test]
@@ -133,11 +135,11 @@ async fn a_google_preemption_counts_down_thirty_seconds_from_the_first_notice() 
     let first = cloud.notice().await.unwrap();
     tokio::time::sleep(Duration::from_millis(20)).await;
     let second = cloud.notice().await.unwrap();
-    let left = |notice| match notice {
-        Some(Notice::Ends { within }) => within,
+    let time_left = |notice| match notice {
+        Some(Notice::Termination { within }) => within,
         other => panic!("expected a termination notice, got {other:?}"),
     };
-    assert!(left(second) < left(first) && left(first) <= Duration::from_secs(30));
+    assert!(time_left(second) < time_left(first) && time_left(first) <= Duration::from_secs(30));
 }
 
 #[actix::test]
@@ -176,23 +178,23 @@ async fn clouds(fake: &Server) -> Vec<(Rc<dyn Cloud>, fn(&str) -> String)> {
 #[actix::test]
 async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
     let fake = Server::start();
-    for (cloud, id) in clouds(&fake).await {
+    for (cloud, id_of) in clouds(&fake).await {
         for (power, expected) in [
             (FakePower::On, InstanceStatus::Exists),
             (FakePower::Stopping, InstanceStatus::Exists),
-            (FakePower::Off, InstanceStatus::Gone),
+            (FakePower::Off, InstanceStatus::Stopped),
         ] {
             fake.state().machines = [("n2".to_owned(), (None, power))].into();
-            let result = cloud.instance_status(&id("n2"), "boot").await;
+            let result = cloud.instance_status(&id_of("n2"), "boot").await;
             assert_eq!(result, Ok(expected), "{power:?}");
         }
-        let deleted = cloud.instance_status(&id("n3"), "boot").await;
+        let deleted = cloud.instance_status(&id_of("n3"), "boot").await;
         assert_eq!(deleted, Ok(InstanceStatus::Deleted));
         // Revoke the API token. The first request may fail, and the next request uses a new token.
         fake.state().token += 1;
-        let _ = cloud.instance_status(&id("n2"), "boot").await;
-        let again = cloud.instance_status(&id("n2"), "boot").await;
-        assert_eq!(again, Ok(InstanceStatus::Gone));
+        let _ = cloud.instance_status(&id_of("n2"), "boot").await;
+        let again = cloud.instance_status(&id_of("n2"), "boot").await;
+        assert_eq!(again, Ok(InstanceStatus::Stopped));
         for foreign_id in [
             "4c4c4544",
             "aws:///us-east-1a/i-n3",
@@ -207,7 +209,7 @@ async fn only_a_machine_that_is_off_or_deleted_is_proven_dead() {
 #[actix::test]
 async fn machines_of_pools_are_started_and_stopped() {
     let fake = Server::start();
-    for (cloud, id) in clouds(&fake).await {
+    for (cloud, id_of) in clouds(&fake).await {
         let machines = [
             ("n1".to_owned(), (Some("main"), FakePower::On)),
             ("n2".to_owned(), (Some("main"), FakePower::Off)),
@@ -220,8 +222,8 @@ async fn machines_of_pools_are_started_and_stopped() {
             .map(|machine| (&*machine.id, &*machine.name, &*machine.pool, machine.power))
             .collect();
         let expected = [
-            (&*id("n1"), "n1", "main", Power::On),
-            (&*id("n2"), "n2", "main", Power::Off),
+            (&*id_of("n1"), "n1", "main", Power::On),
+            (&*id_of("n2"), "n2", "main", Power::Off),
         ];
         assert_eq!(found, expected);
         assert!(!listed[0].size.is_empty() && !listed[0].size.contains('/'));
@@ -264,14 +266,14 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
         };
         fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         fake.state().scale_set_size = Some(0);
-        let empty = list().await;
+        let empty_set = list().await;
         assert!(
-            empty
+            empty_set
                 .iter()
                 .all(|machine| machine.power == Power::Placeholder)
         );
-        assert!(empty.len() >= 5, "{empty:?}");
-        let (first, second) = tokio::join!(cloud.start(&empty[0]), cloud.start(&empty[1]));
+        assert!(empty_set.len() >= 5, "{empty_set:?}");
+        let (first, second) = tokio::join!(cloud.start(&empty_set[0]), cloud.start(&empty_set[1]));
         assert_eq!((first, second), (Ok(Started::Yes), Ok(Started::Yes)));
         assert_eq!(fake.state().scale_set_size, Some(2));
         assert_eq!(count(&list().await, Power::Awaited), 2);
@@ -279,11 +281,11 @@ async fn a_scale_set_grows_with_each_start_and_shrinks_with_a_stop() {
             let running = (Some("batch"), FakePower::On);
             fake.state().machines.insert(name.to_owned(), running);
         }
-        let full = list().await;
-        let counts = [Power::On, Power::Awaited].map(|power| count(&full, power));
-        assert_eq!(counts, [2, 0], "{full:?}");
-        assert!(!full[0].size.is_empty(), "{full:?}");
-        cloud.stop(&full[0]).await.unwrap();
+        let full_set = list().await;
+        let counts = [Power::On, Power::Awaited].map(|power| count(&full_set, power));
+        assert_eq!(counts, [2, 0], "{full_set:?}");
+        assert!(!full_set[0].size.is_empty(), "{full_set:?}");
+        cloud.stop(&full_set[0]).await.unwrap();
         let remaining = list().await;
         let counts = [Power::On, Power::Awaited].map(|power| count(&remaining, power));
         assert_eq!(
@@ -300,20 +302,20 @@ async fn a_scale_set_that_cannot_grow_says_why() {
     for (cloud, _) in clouds(&fake).await {
         fake.state().machines = [("n1".to_owned(), (Some("main"), FakePower::On))].into();
         (fake.state().scale_set_size, fake.state().is_full) = (Some(0), true);
-        let next = async || {
+        let first_in_set = async || {
             let machines = cloud.machines().await.unwrap().unwrap();
             let mut in_set = machines
                 .into_iter()
                 .filter(|machine| machine.pool == "batch");
             in_set.next().unwrap()
         };
-        assert_eq!(cloud.start(&next().await).await, Ok(Started::Yes));
-        let awaited = next().await;
-        assert_eq!(awaited.power, Power::Awaited);
-        let result = cloud.start(&awaited).await;
+        assert_eq!(cloud.start(&first_in_set().await).await, Ok(Started::Yes));
+        let ordered_machine = first_in_set().await;
+        assert_eq!(ordered_machine.power, Power::Awaited);
+        let result = cloud.start(&ordered_machine).await;
         assert!(matches!(result, Ok(Started::NoCapacity(_))), "{result:?}");
         fake.state().is_full = false;
-        assert_eq!(cloud.start(&awaited).await, Ok(Started::Yes));
+        assert_eq!(cloud.start(&ordered_machine).await, Ok(Started::Yes));
         assert_eq!(
             fake.state().scale_set_size,
             Some(1),
@@ -346,10 +348,10 @@ async fn a_machine_that_azure_failed_to_provision_is_started_like_a_stopped_mach
 #[actix::test]
 async fn azure_machine_ids_ignore_the_case_of_the_resource_group() {
     let fake = Server::start();
-    let own = azure(&fake).await.machine_id();
+    let own_id = azure(&fake).await.machine_id();
     let group = GROUP.replace("/rg", "/RG");
     let other = format!("{group}/providers/Microsoft.Compute/virtualMachines/n1");
-    assert_eq!(azure::id(&other), own);
+    assert_eq!(azure::to_machine_id(&other), own_id);
 }
 
 /// Checks that requests go to the clouds' real addresses, which the tests over loopback cannot see.

@@ -283,7 +283,7 @@ impl Parts {
                 cpu_shares: info.resources.cpu_shares.unwrap_or_default(),
                 cpu_quota_us: info.resources.cpu_quota_us,
                 memory_bytes: info.resources.memory_bytes,
-                shared: info.group.map(|group| SharedLimits {
+                shared: info.group_limits.map(|group| SharedLimits {
                     cpu_shares: group.cpu_shares.unwrap_or_default(),
                     cpu_quota_us: group.cpu_quota_us,
                     memory_bytes: group.memory_bytes,

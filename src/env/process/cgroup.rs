@@ -150,7 +150,7 @@ impl Cgroups {
             Self::None => return false,
         };
         let text = fs::read_to_string(self.dirs(id)[index].join(file));
-        text.is_ok_and(|text| cgroup_usage::field(&text, "oom_kill").is_some_and(|kills| kills > 0))
+        text.is_ok_and(|text| cgroup_usage::parse_field(&text, "oom_kill").is_some_and(|kills| kills > 0))
     }
 
     /// Kills all processes in the cgroup, including those that have left their process group.

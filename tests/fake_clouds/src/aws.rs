@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::{Answer, Power, State, header, is_for_host, refuse, text_response};
 
+/// Answers a request of the machine `caller` to the instance metadata service.
 pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     let path = request.uri().path();
     if path == "/latest/api/token" {
@@ -31,9 +32,9 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
                 "architecture": "x86_64"})
             .to_string(),
         ),
-        "meta-data/spot/instance-action" => state.deliver_notice(caller).map(|at| {
-            let at = at.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-            json!({"action": "stop", "time": at}).to_string()
+        "meta-data/spot/instance-action" => state.deliver_notice(caller).map(|deadline| {
+            let deadline = deadline.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+            json!({"action": "stop", "time": deadline}).to_string()
         }),
         "meta-data/events/recommendations/rebalance" => state.rebalance.clone(),
         _ if state.has_no_identity => None,
@@ -62,6 +63,7 @@ fn error_response(code: &str) -> Answer {
     )
 }
 
+/// Answers a request to the API of EC2 or of Auto Scaling.
 pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
     let form = url::form_urlencoded::parse(request.body());
     let form: BTreeMap<_, _> = form.into_owned().collect();
@@ -92,7 +94,8 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         "StartInstances" if state.start(id) => text_response(200, "<StartInstancesResponse/>"),
         "StartInstances" => error_response("InsufficientInstanceCapacity"),
         "StopInstances" => {
-            state.machines.get_mut(id).expect("the machine exists").1 = Power::Off;
+            let (_, power) = state.machines.get_mut(id).expect("the machine exists");
+            *power = Power::Off;
             text_response(200, "<StopInstancesResponse/>")
         }
         "DescribeInstances" => text_response(200, describe_instances(state, id)),
@@ -112,13 +115,13 @@ pub(crate) fn is_signed(
         && authorization.contains("Credential=me/")
         && authorization.contains(&format!("/{region}/{service}/aws4_request"))
         && header(request, "x-amz-security-token") == "session"
-        && header(request, "x-amz-content-sha256") == hash(request.body())
+        && header(request, "x-amz-content-sha256") == sha256_hex(request.body())
 }
 
 /// SHA-256 of a body, in hexadecimal digits.
-fn hash(body: &[u8]) -> String {
-    let hash = ring::digest::digest(&ring::digest::SHA256, body);
-    hash.as_ref().iter().fold(String::new(), |mut hex, byte| {
+fn sha256_hex(body: &[u8]) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, body);
+    digest.as_ref().iter().fold(String::new(), |mut hex, byte| {
         write!(hex, "{byte:02x}").expect("writing to a string never fails");
         hex
     })
@@ -155,7 +158,7 @@ fn describe_instances(state: &State, id: &str) -> String {
     text + "</reservationSet></DescribeInstancesResponse>"
 }
 
-/// EC2 Auto Scaling, whose error format differs from EC2's.
+/// Answers a request to EC2 Auto Scaling, whose error format differs from EC2's.
 fn auto_scaling_api<'a>(state: &mut State, parameter: &dyn Fn(&str) -> &'a str) -> Answer {
     let scaling_error = |code: &str| {
         let error =
@@ -209,7 +212,8 @@ fn auto_scaling_api<'a>(state: &mut State, parameter: &dyn Fn(&str) -> &'a str) 
     }
 }
 
-/// The scale set's activities. The set has created and deleted one machine, and is trying to create another machine.
+/// The response to `DescribeScalingActivities`. The Auto Scaling group has created and deleted one machine, and is
+/// trying to create another.
 fn activities(state: &State) -> String {
     let activity = |minute: u8, description: &str, code: &str, reason: &str| {
         let message = format!("<StatusMessage>{reason}</StatusMessage>");
@@ -222,7 +226,7 @@ fn activities(state: &State) -> String {
     };
     let no_capacity = "Could not launch Spot Instances. InsufficientInstanceCapacity - There is no Spot capacity available that matches your request. \
         Launching EC2 instance failed.";
-    let next = if state.is_full {
+    let launching = if state.is_full {
         let description = format!("Launching a new EC2 instance.  Status Reason: {no_capacity}");
         activity(22, &description, "Failed", no_capacity)
     } else {
@@ -233,7 +237,7 @@ fn activities(state: &State) -> String {
     let created = activity(11, "Launching a new EC2 instance: i-old", "Successful", "");
     format!(
         "<DescribeScalingActivitiesResponse xmlns=\"http://autoscaling.amazonaws.com/doc/2011-01-01/\"><DescribeScalingActivitiesResult>\
-        <Activities>{deleted}{next}{created}</Activities></DescribeScalingActivitiesResult><ResponseMetadata><RequestId>r</RequestId>\
+        <Activities>{deleted}{launching}{created}</Activities></DescribeScalingActivitiesResult><ResponseMetadata><RequestId>r</RequestId>\
         </ResponseMetadata></DescribeScalingActivitiesResponse>"
     )
 }

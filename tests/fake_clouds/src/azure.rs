@@ -13,13 +13,14 @@ use crate::{
 /// The subscription and resource group.
 pub const GROUP: &str = "/subscriptions/s1/resourceGroups/rg";
 
-/// A scheduled event of a machine. An event that has already started has no time.
-pub fn event(id: &str, kind: &str, machine: &str, status: &str, at: Option<Timestamp>) -> Value {
-    let at = at.map(|at| at.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
+/// Builds a scheduled event for a machine. `not_before` is `None` for an event that has already started.
+pub fn event(id: &str, kind: &str, machine: &str, status: &str, not_before: Option<Timestamp>) -> Value {
+    let not_before = not_before.map(|not_before| not_before.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
     json!({"EventId": id, "EventType": kind, "ResourceType": "VirtualMachine", "Resources": [machine], "EventStatus": status,
-        "NotBefore": at.unwrap_or_default(), "Description": "", "EventSource": "Platform", "DurationInSeconds": -1})
+        "NotBefore": not_before.unwrap_or_default(), "Description": "", "EventSource": "Platform", "DurationInSeconds": -1})
 }
 
+/// Answers a request of the machine `caller` to the instance metadata service.
 pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     if header(request, "metadata") != "true" {
         return refuse(400, "Required metadata header not specified");
@@ -42,13 +43,13 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
         ("GET", "/metadata/scheduledevents") if is_version("2020-07-01") => {
             state.deliver_notice(caller);
             // Every machine of a group receives the events of all machines in the group.
-            let preemptions = state.terminations.iter().map(|(name, at)| {
+            let preemptions = state.terminations.iter().map(|(name, not_before)| {
                 event(
                     &format!("end-{name}"),
                     "Preempt",
                     name,
                     "Scheduled",
-                    Some(*at),
+                    Some(*not_before),
                 )
             });
             let events: Vec<_> = state.events.iter().cloned().chain(preemptions).collect();
@@ -65,11 +66,12 @@ pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>
     }
 }
 
+/// Answers a request to Azure Resource Manager.
 pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
-    if !state.is_allowed(request) {
+    if !state.is_authorized(request) {
         return refuse(401, "ExpiredAuthenticationToken");
     }
-    // Azure ignores the case of the group's name.
+    // Azure ignores the case of a resource group's name. To test that, the scale set's id below uses `RG`.
     let path = &request.uri().path().replace("/RG/", "/rg/");
     if let Some(name) = path.strip_prefix("/operations/") {
         return json_response(if state.failed_starts.contains(name) {
@@ -82,14 +84,14 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         return refuse(400, "InvalidApiVersionParameter");
     }
     let sets_path = format!("{GROUP}/providers/Microsoft.Compute/virtualMachineScaleSets");
-    if let Some(rest) = path.strip_prefix(&sets_path) {
-        return scale_sets_api(state, request, rest, &sets_path);
+    if let Some(subpath) = path.strip_prefix(&sets_path) {
+        return scale_sets_api(state, request, subpath, &sets_path);
     }
     let machines_path = format!("{GROUP}/providers/Microsoft.Compute/virtualMachines");
-    let Some(rest) = path.strip_prefix(&machines_path) else {
+    let Some(subpath) = path.strip_prefix(&machines_path) else {
         return refuse(404, "ResourceGroupNotFound");
     };
-    if rest.is_empty() {
+    if subpath.is_empty() {
         let standalone = state.machines.iter();
         let standalone = standalone.filter(|(name, _)| !name.starts_with("batch"));
         let machines = standalone.map(|(name, (pool, _))| {
@@ -99,24 +101,25 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         });
         return json_response(json!({ "value": machines.collect::<Vec<_>>() }));
     }
-    let mut parts = rest.trim_start_matches('/').split('/');
-    let (name, verb) = (parts.next().unwrap_or_default(), parts.next());
-    machine_api(state, request, name, verb)
+    let mut parts = subpath.trim_start_matches('/').split('/');
+    let (name, action) = (parts.next().unwrap_or_default(), parts.next());
+    machine_api(state, request, name, action)
 }
 
+/// Answers a request about one virtual machine. `action` is the last part of the path, such as `start`.
 fn machine_api(
     state: &mut State,
     request: &Request<Bytes>,
     name: &str,
-    verb: Option<&str>,
+    action: Option<&str>,
 ) -> Answer {
     // A scale set keeps a machine that it could not create. Such a machine has no power state.
-    let is_missing = name.starts_with("batch") && state.failed_starts.contains(name);
+    let was_not_created = name.starts_with("batch") && state.failed_starts.contains(name);
     let Some((_, power)) = state.machines.get_mut(name) else {
         return refuse(404, "ResourceNotFound");
     };
-    match (request.method().as_str(), verb) {
-        ("GET", Some("instanceView")) if is_missing => {
+    match (request.method().as_str(), action) {
+        ("GET", Some("instanceView")) if was_not_created => {
             let code = "ProvisioningState/failed/AllocationFailed";
             json_response(
                 json!({"statuses": [{"code": code, "level": "Error", "message": "no room"}]}),
@@ -149,11 +152,11 @@ fn machine_api(
     }
 }
 
-/// The API of scale sets, including the machines that are listed only there.
+/// Answers a request about scale sets or their machines. `subpath` is the part of the path after `sets_path`.
 fn scale_sets_api(
     state: &mut State,
     request: &Request<Bytes>,
-    rest: &str,
+    subpath: &str,
     sets_path: &str,
 ) -> Answer {
     let Some(size) = state.scale_set_size else {
@@ -163,7 +166,7 @@ fn scale_sets_api(
         json!({"id": format!("{sets_path}/batch").replace("/rg/", "/RG/"), "name": "batch", "tags": {"kagero-pool": "batch"},
             "sku": {"name": "Standard_B2s", "tier": "Standard", "capacity": size}, "properties": {"orchestrationMode": "Uniform"}})
     };
-    let parts: Vec<_> = rest.split('/').skip(1).collect();
+    let parts: Vec<_> = subpath.split('/').skip(1).collect();
     match (request.method().as_str(), parts.as_slice()) {
         ("GET", []) => json_response(json!({ "value": [scale_set(size)] })),
         ("GET", ["batch"]) => json_response(scale_set(size)),
@@ -191,8 +194,8 @@ fn scale_sets_api(
             });
             json_response(json!({ "value": machines.collect::<Vec<_>>() }))
         }
-        (_, ["batch", "virtualMachines", name, verb]) => {
-            machine_api(state, request, name, Some(verb))
+        (_, ["batch", "virtualMachines", name, action]) => {
+            machine_api(state, request, name, Some(action))
         }
         _ => refuse(404, "ResourceNotFound"),
     }

@@ -12,6 +12,7 @@ use crate::{
 /// The project's URL, as it appears in links.
 const PROJECT: &str = "https://www.googleapis.com/compute/v1/projects/p";
 
+/// Answers a request of the machine `caller` to the metadata server.
 pub(crate) fn metadata(state: &mut State, caller: &str, request: &Request<Bytes>) -> Answer {
     if header(request, "metadata-flavor") != "Google" {
         return refuse(403, "Missing Metadata-Flavor:Google header.");
@@ -49,36 +50,37 @@ fn instance(name: &str, (pool, power): &(Option<&str>, Power)) -> Value {
         "machineType": format!("{PROJECT}/zones/europe-west1-b/machineTypes/e2-small"), "labels": labels.unwrap_or(json!({}))})
 }
 
+/// Answers a request to the Compute API.
 pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
-    if !state.is_allowed(request) {
+    if !state.is_authorized(request) {
         return refuse(401, "UNAUTHENTICATED");
     }
     let path = request.uri().path();
     let path = path.trim_start_matches("/compute/v1/projects/p/");
     if path == "aggregated/instances" && has_query_pair(request, "filter=labels.kagero-pool:*") {
-        let pooled = state.machines.iter();
-        let pooled = pooled.filter(|(_, (pool, _))| pool.is_some());
-        let pooled: Vec<_> = pooled
+        let pool_instances = state.machines.iter();
+        let pool_instances = pool_instances.filter(|(_, (pool, _))| pool.is_some());
+        let pool_instances: Vec<_> = pool_instances
             .map(|(name, machine)| instance(name, machine))
             .collect();
-        let empty = json!({"warning": {"code": "NO_RESULTS_ON_PAGE"}});
+        let empty_zone = json!({"warning": {"code": "NO_RESULTS_ON_PAGE"}});
         return json_response(
-            json!({"items": {"zones/a": empty, "zones/europe-west1-b": {"instances": pooled}}}),
+            json!({"items": {"zones/a": empty_zone, "zones/europe-west1-b": {"instances": pool_instances}}}),
         );
     }
     if path == "aggregated/instanceGroupManagers" {
-        let managers = |size| json!({ "instanceGroupManagers": [group(size)] });
+        let managers = |size| json!({ "instanceGroupManagers": [instance_group(size)] });
         let zone = state.scale_set_size.map_or(json!({}), managers);
         return json_response(json!({"items": {"zones/europe-west1-b": zone}}));
     }
     let Some(path) = path.strip_prefix("zones/europe-west1-b/") else {
         return refuse(404, "notFound");
     };
-    if let (Some(verb), Some(size)) = (
+    if let (Some(action), Some(size)) = (
         path.strip_prefix("instanceGroupManagers/batch"),
         state.scale_set_size,
     ) {
-        return instance_group_api(state, request, verb, size);
+        return instance_group_api(state, request, action, size);
     }
     if let Some(name) = path.strip_prefix("operations/") {
         return json_response(if state.failed_starts.contains(name) {
@@ -89,13 +91,13 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
         });
     }
     let mut parts = path.trim_start_matches("instances/").split('/');
-    let (name, verb) = (parts.next().unwrap_or_default(), parts.next());
+    let (name, action) = (parts.next().unwrap_or_default(), parts.next());
     let Some(machine) = state.machines.get_mut(name) else {
         return refuse(404, "notFound");
     };
     let link = format!("{PROJECT}/zones/europe-west1-b/operations/{name}");
     let operation = json!({"status": "RUNNING", "selfLink": link});
-    match (request.method().as_str(), verb) {
+    match (request.method().as_str(), action) {
         ("GET", None) => json_response(instance(name, machine)),
         ("POST", Some("start")) => {
             // The request is always accepted; the operation reports its result later.
@@ -103,28 +105,29 @@ pub(crate) fn api(state: &mut State, request: &Request<Bytes>) -> Answer {
             json_response(operation)
         }
         ("POST", Some("stop")) => {
-            machine.1 = Power::Off;
+            let (_, power) = machine;
+            *power = Power::Off;
             json_response(operation)
         }
         _ => refuse(405, "not allowed"),
     }
 }
 
-fn group(size: usize) -> Value {
+fn instance_group(size: usize) -> Value {
     json!({"name": "batch", "zone": format!("{PROJECT}/zones/europe-west1-b"), "targetSize": size,
         "allInstancesConfig": {"properties": {"labels": {"kagero-pool": "batch"}}}})
 }
 
-/// The managed instance group.
+/// Answers a request about the managed instance group `batch`. `action` is the rest of the path after the group's name.
 fn instance_group_api(
     state: &mut State,
     request: &Request<Bytes>,
-    verb: &str,
+    action: &str,
     size: usize,
 ) -> Answer {
     let operation = json!({"status": "RUNNING", "selfLink": ""});
-    match (request.method().as_str(), verb) {
-        ("GET", "") => json_response(group(size)),
+    match (request.method().as_str(), action) {
+        ("GET", "") => json_response(instance_group(size)),
         ("POST", "/resize") => {
             let query = request.uri().query().unwrap_or_default();
             let size = query.strip_prefix("size=");
@@ -135,15 +138,15 @@ fn instance_group_api(
             json_response(operation)
         }
         ("POST", "/listManagedInstances") => {
-            let existing = state.machines.keys();
-            let existing = existing.filter(|name| name.starts_with("batch")).count();
+            let names = state.machines.keys();
+            let running_count = names.filter(|name| name.starts_with("batch")).count();
             let running = json!({"currentAction": "NONE", "instanceStatus": "RUNNING"});
             let error = json!({"code": "ZONE_RESOURCE_POOL_EXHAUSTED", "message": "no room"});
             let errors = if state.is_full { vec![error] } else { vec![] };
             let attempt = json!({"errors": {"errors": errors}});
             let creating = json!({"currentAction": "CREATING", "lastAttempt": attempt});
             let machines = (0..size).map(|number| {
-                if number < existing {
+                if number < running_count {
                     &running
                 } else {
                     &creating

@@ -1,9 +1,9 @@
 //! A fake of the metadata services and APIs of Azure, AWS and Google Cloud. It is as strict as their public
 //! documentation about headers, versions, hosts, token expiry and permissions.
 //!
-//! [`State::answer`] uses no clock, socket or random numbers, so the simulation calls it directly. The library's tests
-//! and `tests/spot` serve the fake on loopback (`server.rs`). The fake does not verify AWS signatures
-//! cryptographically. It checks only the signer, the signed content and the service.
+//! [`State::answer`] uses no clock, socket or random numbers, so the simulation calls it directly. The tests of
+//! Kagero's cloud clients and `tests/spot` serve the fake over HTTP (`server.rs`). The fake does not verify AWS
+//! signatures cryptographically. It checks only the signer, the signed content and the service.
 
 mod aws;
 pub mod azure;
@@ -37,7 +37,7 @@ pub enum Power {
 /// The state of the fake clouds, and settings that control their responses.
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Each machine's pool and power state.
+    /// The machines by name, each with its pool (the tag `kagero-pool`) and its power state.
     pub machines: BTreeMap<String, (Option<&'static str>, Power)>,
     /// The announced termination time of each machine that has one.
     pub terminations: BTreeMap<String, Timestamp>,
@@ -51,29 +51,29 @@ pub struct State {
     pub maintenance: Option<&'static str>,
     /// The target size of the scale set `batch`, if it exists. Its machines have names that begin with `batch`.
     pub scale_set_size: Option<usize>,
-    /// Azure's events that were acknowledged.
+    /// The ids of Azure's scheduled events that a machine has acknowledged.
     pub acknowledged: Vec<String>,
-    /// Status codes with which the next requests to a metadata service fail.
+    /// The next requests to a metadata service fail with these status codes, starting with the last code.
     pub failures: Vec<u16>,
     /// How long to delay the next response with Azure's scheduled events. `State` does not wait; the server does.
     pub next_events_delay: Option<Duration>,
-    /// The number of the currently valid token; all clouds share it.
+    /// The number in the currently valid access token of all clouds. Incrementing it makes earlier tokens expire.
     pub token: u32,
     /// The machines have no identity, so they may not use the API.
     pub has_no_identity: bool,
     /// The cloud has no capacity, so no machine can be started.
     pub is_full: bool,
-    /// Only EC2 itself may start machines.
+    /// EC2 refuses `StartInstances`, as it does for a spot instance that EC2 itself has stopped.
     pub only_cloud_starts: bool,
     /// Machines that were started through the API.
     pub started: BTreeSet<String>,
     /// Machines whose last start failed for lack of capacity. Azure and Google report that only later.
     pub failed_starts: BTreeSet<String>,
-    /// The cluster's secret.
+    /// The secret store that holds the cluster's secret.
     pub vault: vaults::Vault,
 }
 
-/// Whether a request is for the metadata service, which runs on the machine's own host.
+/// Whether a request is for a metadata service, and not for a cloud's API.
 pub fn is_metadata(request: &Request<Bytes>) -> bool {
     let path = request.uri().path();
     let prefixes = ["/metadata/", "/latest/", "/computeMetadata/"];
@@ -131,7 +131,7 @@ impl State {
         deadline
     }
 
-    /// Starts an existing machine, if the cloud has capacity.
+    /// Starts an existing machine. Returns false if the cloud has no capacity.
     fn start(&mut self, name: &str) -> bool {
         if self.is_full {
             self.failed_starts.insert(name.to_owned());
@@ -147,13 +147,13 @@ impl State {
     }
 
     /// Whether the machines have an identity, and the request carries the currently valid token.
-    fn is_allowed(&self, request: &Request<Bytes>) -> bool {
+    fn is_authorized(&self, request: &Request<Bytes>) -> bool {
         !self.has_no_identity
             && header(request, "authorization") == format!("Bearer t{}", self.token)
     }
 }
 
-/// Whether a request went to one of these hosts. This cannot be checked for requests over loopback.
+/// Whether a request went to one of these hosts. The URI of a request to `server.rs` has no host, and always passes.
 fn is_for_host(request: &Request<Bytes>, hosts: &[&str]) -> bool {
     let host = request.uri().host();
     host.is_none_or(|host| hosts.contains(&host))

@@ -1,7 +1,7 @@
 //! `fake_clouds MACHINE FOLDER`: serves the metadata service of an Azure machine at its usual address, for
 //! `tests/spot`.
 //!
-//! Once the file `FOLDER/MACHINE.announced` exists, the service announces a termination. The deadline is 30 s after the
+//! Once the file `FOLDER/MACHINE.marker_file` exists, the service announces a termination. The deadline is 30 s after the
 //! file was written. When the machine first receives the notice, the service writes the current time to `FOLDER/told`,
 //! in milliseconds since 1970.
 
@@ -23,10 +23,11 @@ use jiff::Timestamp;
 
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 
+/// Answers a request, after it has updated the machine's termination time from the file in `folder`.
 fn answer(state: &mut State, machine: &str, folder: &Path, request: &Request<Bytes>) -> Answer {
-    let announced = fs::metadata(folder.join(format!("{machine}.announced")));
-    let at = announced.and_then(|file| file.modified()).ok();
-    let deadline = at.and_then(|at| Timestamp::try_from(at + NOTICE_PERIOD).ok());
+    let marker_file = fs::metadata(folder.join(format!("{machine}.announced")));
+    let announced_at = marker_file.and_then(|file| file.modified()).ok();
+    let deadline = announced_at.and_then(|announced_at| Timestamp::try_from(announced_at + NOTICE_PERIOD).ok());
     state.terminations = deadline
         .map(|deadline| (machine.to_owned(), deadline))
         .into_iter()

@@ -34,9 +34,9 @@ impl Server {
         let listener = StdListener::bind("127.0.0.1:0").expect("loopback should have a free port");
         let address = listener.local_addr().expect("the listener is bound");
         let state = Arc::new(Mutex::new(State::default()));
-        let shared = state.clone();
-        let answer = move |request: Request<Bytes>| {
-            let state = shared.clone();
+        let shared_state = state.clone();
+        let handler = move |request: Request<Bytes>| {
+            let state = shared_state.clone();
             async move {
                 if request.uri().path() == "/metadata/scheduledevents" {
                     let delay = lock(&state).next_events_delay.take();
@@ -48,7 +48,7 @@ impl Server {
         Self {
             url: format!("http://{address}"),
             state,
-            task: tokio::spawn(serve(listener, answer)),
+            task: tokio::spawn(serve(listener, handler)),
         }
     }
 
@@ -68,8 +68,8 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().expect("the lock is not poisoned")
 }
 
-/// Answers all requests that arrive at this listener.
-pub async fn serve<A, F>(listener: StdListener, answer: A)
+/// Answers all requests that arrive at this listener with `handler`.
+pub async fn serve<A, F>(listener: StdListener, handler: A)
 where
     A: Fn(Request<Bytes>) -> F + Clone + Send + 'static,
     F: Future<Output = Answer> + Send,
@@ -80,18 +80,18 @@ where
     let listener = TcpListener::from_std(listener).expect("a tokio runtime is running");
     loop {
         let (stream, _) = listener.accept().await.expect("accept should succeed");
-        let answer = answer.clone();
+        let handler = handler.clone();
         let service = service_fn(move |request: Request<Incoming>| {
-            let answer = answer.clone();
+            let handler = handler.clone();
             async move {
                 let (head, body) = request.into_parts();
                 let body = body.collect().await?.to_bytes();
-                let answer = answer(Request::from_parts(head, body)).await;
-                Ok::<_, hyper::Error>(answer.map(Full::new))
+                let response = handler(Request::from_parts(head, body)).await;
+                Ok::<_, hyper::Error>(response.map(Full::new))
             }
         });
-        let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
         // A client that disconnects is not an error.
-        tokio::spawn(async move { drop(served.await) });
+        tokio::spawn(async move { drop(connection.await) });
     }
 }

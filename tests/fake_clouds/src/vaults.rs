@@ -16,7 +16,7 @@ pub const ADDRESSES: [&str; 3] = [
     "gcp://safe/kagero",
 ];
 
-/// The secret.
+/// The secret's versions, and who may use them.
 #[derive(Clone, Debug, Default)]
 pub struct Vault {
     /// The secret's versions, the newest last.
@@ -25,8 +25,8 @@ pub struct Vault {
     pub rights: Rights,
     /// Number of attempts to read the secret.
     pub reads: usize,
-    /// The ids of AWS' versions.
-    ids: BTreeSet<String>,
+    /// The `ClientRequestToken`s of the writes to AWS so far. A token may not be used twice.
+    request_tokens: BTreeSet<String>,
 }
 
 /// A machine's permissions for the secret.
@@ -42,15 +42,17 @@ pub enum Rights {
 }
 
 impl Vault {
-    fn read(&mut self, answer: impl Fn(&str) -> Answer) -> Answer {
+    /// Answers a read. `respond` builds the cloud's response from the newest version.
+    fn read(&mut self, respond: impl Fn(&str) -> Answer) -> Answer {
         self.reads += 1;
         match self.versions.last() {
             _ if self.rights == Rights::Nothing => refuse(403, "AccessDenied"),
-            Some(text) => answer(text),
+            Some(text) => respond(text),
             None => refuse(404, "NotFound"),
         }
     }
 
+    /// Adds a version. `text` is `None` if the request's body was invalid.
     fn write(&mut self, text: Option<&str>) -> Answer {
         match text {
             _ if self.rights != Rights::Write => refuse(403, "AccessDenied"),
@@ -106,7 +108,7 @@ pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
         }
         "secretsmanager.PutSecretValue" => {
             let id = body["ClientRequestToken"].as_str().unwrap_or_default();
-            if !(32..=64).contains(&id.len()) || !vault.ids.insert(id.to_owned()) {
+            if !(32..=64).contains(&id.len()) || !vault.request_tokens.insert(id.to_owned()) {
                 return refuse(400, "InvalidRequestException");
             }
             vault.write(body["SecretString"].as_str())
@@ -116,12 +118,12 @@ pub(crate) fn aws(state: &mut State, request: &Request<Bytes>) -> Answer {
 }
 
 pub(crate) fn gcp(state: &mut State, request: &Request<Bytes>) -> Answer {
-    if !state.is_allowed(request) {
+    if !state.is_authorized(request) {
         return refuse(401, "UNAUTHENTICATED");
     }
     let path = request.uri().path();
-    let verb = path.strip_prefix("/v1/projects/safe/secrets/kagero");
-    match (request.method().as_str(), verb) {
+    let action = path.strip_prefix("/v1/projects/safe/secrets/kagero");
+    match (request.method().as_str(), action) {
         ("GET", Some("/versions/latest:access")) => state
             .vault
             .read(|text| json_response(json!({"payload": {"data": BASE64_STANDARD.encode(text)}}))),

@@ -1,5 +1,5 @@
 //! No acknowledged proposal is lost. The proposal is committed at the index that the client was told, and its effect
-//! stays in the state. Repeating the proposal changes nothing.
+//! stays in the state. Applying the proposal again changes nothing.
 
 use bytes::Bytes;
 use kagero::raft::{Index, Payload, Term};
@@ -30,8 +30,8 @@ impl Acknowledged {
         (index, term): (Index, Term),
         history: &History,
     ) -> Verdict {
-        let committed = history.committed_at(index).map(|c| &c.entry);
-        let is_committed = committed.is_some_and(|entry| {
+        let committed_entry = history.committed_at(index).map(|c| &c.entry);
+        let is_committed = committed_entry.is_some_and(|entry| {
             entry.term == term && entry.payload == Payload::Command(command.clone())
         });
         ensure(is_committed, || {
@@ -49,17 +49,17 @@ impl Acknowledged {
         Ok(())
     }
 
-    /// Checks all acknowledgements at the end of a run. `store` is the leader's store, and `applied` is the last index
-    /// that the leader has applied.
+    /// Checks all acknowledgements at the end of a run. `store` is the leader's store, and `applied_index` is the last
+    /// index that the leader has applied.
     pub fn check(
         &self,
         model: &Model,
         history: &History,
-        (applied, store): (Index, &Store),
+        (applied_index, store): (Index, &Store),
     ) -> Verdict {
-        let copy = Store::restore(&store.snapshot().encode());
-        let mut copy =
-            copy.map_err(|error| format!("cannot restore the leader's snapshot: {error}"))?;
+        let store_copy = Store::restore(&store.snapshot().encode());
+        let mut store_copy =
+            store_copy.map_err(|error| format!("cannot restore the leader's snapshot: {error}"))?;
         for Acknowledgement {
             id,
             command,
@@ -67,11 +67,11 @@ impl Acknowledged {
             term,
         } in &self.0
         {
-            let committed = history.committed_at(*index).map(|c| c.entry.term);
-            let is_applied = model.knows(*id) && committed == Some(*term) && *index <= applied;
+            let committed_term = history.committed_at(*index).map(|c| c.entry.term);
+            let is_applied = model.has_applied(*id) && committed_term == Some(*term) && *index <= applied_index;
             let command = Command::decode(command).map_err(|error| format!("{id:?}: {error}"))?;
             // A command that was applied before yields no events.
-            let is_kept = is_applied && copy.apply(&command).events.is_empty();
+            let is_kept = is_applied && store_copy.apply(&command).events.is_empty();
             ensure(is_kept, || {
                 format!("{id:?}, acknowledged at {index}@{term}, is lost")
             })?;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     /// A history in which index 2 is committed with this value, in term 2.
-    fn committed(value: &'static str) -> History {
+    fn history_with_commit(value: &'static str) -> History {
         let mut history = history_with(&[1], &[]);
         let entry = Entry {
             index: 2,
@@ -126,7 +126,7 @@ mod tests {
         (checker, verdict)
     }
 
-    fn applied() -> (Model, Store) {
+    fn model_and_store_after_write() -> (Model, Store) {
         let (mut model, mut store) = (Model::default(), Store::new());
         model.apply(&command("v"));
         store.apply(&command("v"));
@@ -135,10 +135,10 @@ mod tests {
 
     #[test]
     fn committed_and_kept_write_is_accepted() {
-        let history = committed("v");
+        let history = history_with_commit("v");
         let (checker, verdict) = acknowledge_write(&history);
         assert_eq!(verdict, Ok(()));
-        let (model, store) = applied();
+        let (model, store) = model_and_store_after_write();
         assert_eq!(checker.check(&model, &history, (2, &store)), Ok(()));
     }
 
@@ -146,20 +146,20 @@ mod tests {
     fn acknowledgement_without_commit_is_refused() {
         let (_, verdict) = acknowledge_write(&history_with(&[1], &[]));
         assert!(violation_text(verdict).contains("is not committed"));
-        let (_, verdict) = acknowledge_write(&committed("another"));
+        let (_, verdict) = acknowledge_write(&history_with_commit("another"));
         assert!(violation_text(verdict).contains("is not committed"));
     }
 
     #[test]
     fn write_missing_at_the_end_is_refused() {
-        let history = committed("v");
+        let history = history_with_commit("v");
         let (checker, _) = acknowledge_write(&history);
-        let (model, store) = applied();
-        let forgotten = checker.check(&Model::default(), &history, (2, &store));
-        assert!(violation_text(forgotten).contains("is lost"));
-        let behind = checker.check(&model, &history, (1, &store));
-        assert!(violation_text(behind).contains("is lost"));
-        let unapplied = checker.check(&model, &history, (2, &Store::new()));
-        assert!(violation_text(unapplied).contains("is lost"));
+        let (model, store) = model_and_store_after_write();
+        let missing_in_model = checker.check(&Model::default(), &history, (2, &store));
+        assert!(violation_text(missing_in_model).contains("is lost"));
+        let not_yet_applied = checker.check(&model, &history, (1, &store));
+        assert!(violation_text(not_yet_applied).contains("is lost"));
+        let missing_in_store = checker.check(&model, &history, (2, &Store::new()));
+        assert!(violation_text(missing_in_store).contains("is lost"));
     }
 }

@@ -1,8 +1,9 @@
-//! A leader only appends to its log, and no peer replaces entries that it knows to be committed (dissertation 3.5).
+//! A leader only appends to its log, and no peer replaces entries that it knows to be committed (Ongaro's Raft
+//! dissertation, section 3.5).
 
 use super::{Step, Verdict, ensure};
 
-/// Checks the entries that a step replaced.
+/// Checks the entries that a step replaced, and that the commit index did not decrease.
 pub fn check(step: &Step<'_>) -> Verdict {
     let (log, before) = (step.raft.log(), &step.before);
     let peer = step.peer.0;
@@ -33,8 +34,8 @@ mod tests {
         let mut test_step = TestStep::of(follower(1, &[entry(2, 2, "a"), entry(3, 3, "b")], 2));
         test_step.written.replaced = Some(3);
         assert_eq!(check(&test_step.step()), Ok(()));
-        let appended = TestStep::wrote(leader(1, &[1, 2, 3]));
-        assert_eq!(check(&appended.step()), Ok(()));
+        let appending_leader = TestStep::wrote(leader(1, &[1, 2, 3]));
+        assert_eq!(check(&appending_leader.step()), Ok(()));
     }
 
     #[test]

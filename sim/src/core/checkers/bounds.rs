@@ -9,12 +9,13 @@ use super::{CauseKind, Step, Verdict, ensure};
 /// While a member lags, the leader may keep this many times the usual log size, plus the size of the snapshot that it
 /// is sending.
 const LAGGING_MEMBER_LOG_FACTOR: usize = 4;
-/// Size that the log adds to each entry's payload; the limit for uncommitted bytes counts only payloads.
+/// The log counts this many bytes for each entry, in addition to the payload. The limit for uncommitted bytes counts
+/// only the payloads of a new proposal.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
-/// Largest payload in these runs, from a client or for a configuration of nine members.
+/// Size of the largest payload in these runs: a client's command, or a configuration of nine members.
 const ENTRY_BYTES_MAX: usize = 1_200;
-/// Maximum number of additional messages to a member in one step: an empty append, a heartbeat, an answer, and a
-/// TimeoutNow.
+/// Maximum number of messages to a member in one step, besides appends with entries: an empty append, a heartbeat, an
+/// answer, and a TimeoutNow.
 const EXTRA_MESSAGES_MAX: usize = 4;
 
 /// Checks one peer.
@@ -30,19 +31,19 @@ pub fn check(step: &Step<'_>) -> Verdict {
     ensure(log.committed_bytes() <= kept_bytes_max, || {
         format!("n{peer} keeps {} committed bytes", log.committed_bytes())
     })?;
-    let was_follower = !is_leader && step.before.role != Role::Leader;
+    let remained_non_leader = !is_leader && step.before.role != Role::Leader;
     ensure(log.base() <= log.commit(), || {
         format!("n{peer} compacted what is not committed: {}", log.base())
     })?;
     let entries = (log.commit() - log.base()) as usize;
-    ensure(!was_follower || entries <= config.log_entries_kept, || {
+    ensure(!remained_non_leader || entries <= config.log_entries_kept, || {
         format!("n{peer} keeps {entries} committed entries")
     })?;
-    if let CauseKind::Propose(payloads) = step.cause.why {
+    if let CauseKind::Propose(payload_count) = step.cause.kind {
         let accepted = step.ready.proposed.iter().any(|(_, answer)| answer.is_ok());
         // A batch that exceeds the limit is accepted if there are no other uncommitted entries.
-        let uncommitted_max = config.uncommitted_bytes_max.max(payloads * ENTRY_BYTES_MAX);
-        let uncommitted_max = uncommitted_max + payloads * ENTRY_OVERHEAD_BYTES;
+        let uncommitted_max = config.uncommitted_bytes_max.max(payload_count * ENTRY_BYTES_MAX);
+        let uncommitted_max = uncommitted_max + payload_count * ENTRY_OVERHEAD_BYTES;
         let uncommitted = log.uncommitted_bytes();
         ensure(!accepted || uncommitted <= uncommitted_max, || {
             format!("n{peer} accepted a proposal and has {uncommitted} uncommitted bytes")
@@ -52,13 +53,14 @@ pub fn check(step: &Step<'_>) -> Verdict {
         usage.inflight_messages <= config.inflight_messages_max,
         || format!("n{peer} has {} messages in flight", usage.inflight_messages),
     )?;
-    let bytes = config.inflight_bytes_max + ENTRY_BYTES_MAX;
-    ensure(usage.inflight_bytes <= bytes, || {
+    let inflight_bytes_max = config.inflight_bytes_max + ENTRY_BYTES_MAX;
+    ensure(usage.inflight_bytes <= inflight_bytes_max, || {
         format!("n{peer} has {} bytes in flight", usage.inflight_bytes)
     })?;
-    let members = log.configuration().contacts.len() + 1;
+    // The limit allows for two recipients in addition to the members.
+    let recipients_max = log.configuration().contacts.len() + 2;
     let sent = step.ready.messages.len();
-    let messages_max = (members + 1) * (config.inflight_messages_max + EXTRA_MESSAGES_MAX);
+    let messages_max = recipients_max * (config.inflight_messages_max + EXTRA_MESSAGES_MAX);
     ensure(sent <= messages_max, || {
         format!("n{peer} sent {sent} messages in one step")
     })
@@ -90,12 +92,12 @@ mod tests {
 
     #[test]
     fn a_log_beyond_its_bounds_is_refused() {
-        let mut many = follower_step();
-        many.config.log_entries_kept = 1;
-        assert!(violation_text(check(&many.step())).contains("keeps 2 committed entries"));
-        let mut big = follower_step();
-        big.config.log_bytes_kept = 1;
-        assert!(violation_text(check(&big.step())).contains("committed bytes"));
+        let mut too_many_entries = follower_step();
+        too_many_entries.config.log_entries_kept = 1;
+        assert!(violation_text(check(&too_many_entries.step())).contains("keeps 2 committed entries"));
+        let mut too_many_bytes = follower_step();
+        too_many_bytes.config.log_bytes_kept = 1;
+        assert!(violation_text(check(&too_many_bytes.step())).contains("committed bytes"));
     }
 
     #[test]
@@ -104,19 +106,20 @@ mod tests {
             .map(|at| entry(at, 2, "0123456789 0123456789"))
             .collect();
         let mut test_step = TestStep::of(follower(1, &entries, 1));
-        test_step.cause.why = CauseKind::Propose(1);
+        test_step.cause.kind = CauseKind::Propose(1);
         test_step.config.uncommitted_bytes_max = 100;
         assert_eq!(
             check(&test_step.step()),
             Ok(()),
-            "the proposal was not accepted"
+            "the limit should not apply if no proposal was accepted"
         );
-        test_step.ready.proposed.push((1, Ok((99, 2))));
+        let (tag, index, term) = (1, 99, 2);
+        test_step.ready.proposed.push((tag, Ok((index, term))));
         assert!(violation_text(check(&test_step.step())).contains("uncommitted bytes"));
     }
 
     #[test]
-    fn more_messages_than_windows_allow_are_refused() {
+    fn too_many_messages_in_one_step_are_refused() {
         let mut test_step = follower_step();
         test_step.config.inflight_messages_max = 1;
         let single_message = TestStep::sent(test_step.raft.clone(), 2, Message::TimeoutNow);

@@ -1,6 +1,7 @@
-//! A leader must step down if it has not heard from a quorum for an election timeout (dissertation 6.2). Its clients
-//! then ask another peer. The timeout is measured on the leader's own clock. An idle leader's announced pause
-//! does not count, if the member has answered since the pause before.
+//! A leader must step down if it has not heard from a quorum for an election timeout (Ongaro's Raft dissertation,
+//! section 6.2). Its clients then ask another peer. The timeout is measured on the leader's own clock. An idle leader
+//! may announce a pause in its heartbeats (`Message::Idle`). A member's silence during that pause is not counted, if
+//! the member has answered since the previous pause began.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +13,12 @@ use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 #[derive(Debug)]
 struct LeaderState {
     term: Term,
-    since: Duration,
-    configuration: (Index, Duration),
+    leader_since: Duration,
+    /// The index of the newest configuration, and when the leader got that configuration.
+    configuration_index: Index,
+    configuration_since: Duration,
     last_contact: BTreeMap<PeerId, Duration>,
-    /// When the last pause that excuses each member's silence began.
+    /// For each member, the start of the last pause in which the member was allowed to be silent.
     last_pause: BTreeMap<PeerId, Duration>,
 }
 
@@ -26,7 +29,7 @@ pub struct CheckQuorum {
 }
 
 impl CheckQuorum {
-    /// Checks a leader that has just read its clock.
+    /// Records a leader's contacts. After a tick, checks that the leader has recently heard from a quorum.
     pub fn on_step(&mut self, step: &Step<'_>) -> Verdict {
         let (raft, log) = (step.raft, step.raft.log());
         if raft.role() != Role::Leader {
@@ -39,33 +42,34 @@ impl CheckQuorum {
             .entry(step.peer)
             .or_insert_with(|| LeaderState {
                 term: raft.term(),
-                since: step.local,
-                configuration: (index, step.local),
+                leader_since: step.local_time,
+                configuration_index: index,
+                configuration_since: step.local_time,
                 last_contact: BTreeMap::new(),
                 last_pause: BTreeMap::new(),
             });
         if state.term != raft.term() {
-            (state.term, state.since) = (raft.term(), step.local);
+            (state.term, state.leader_since) = (raft.term(), step.local_time);
         }
-        if state.configuration.0 < index {
-            state.configuration = (index, step.local);
+        if state.configuration_index < index {
+            (state.configuration_index, state.configuration_since) = (index, step.local_time);
         }
         if let Some(from) = step.cause.from {
-            state.last_contact.insert(from, step.local);
+            state.last_contact.insert(from, step.local_time);
         }
-        if !matches!(step.cause.why, CauseKind::Tick) {
+        if !matches!(step.cause.kind, CauseKind::Tick) {
             return Ok(());
         }
         for envelope in &step.ready.messages {
             let member = envelope.to;
             let has_answered = state.last_contact.get(&member) >= state.last_pause.get(&member);
             if envelope.message == Message::Idle && has_answered {
-                state.last_pause.insert(member, step.local);
+                state.last_pause.insert(member, step.local_time);
             }
         }
         let silence_max = step.config.election_timeout + step.config.heartbeat;
-        let is_recent = |at: Duration| step.local.saturating_sub(at) <= silence_max;
-        if is_recent(state.since) || is_recent(state.configuration.1) {
+        let is_recent = |at: Duration| step.local_time.saturating_sub(at) <= silence_max;
+        if is_recent(state.leader_since) || is_recent(state.configuration_since) {
             return Ok(());
         }
         let has_recent_contact = |peer| {
@@ -86,11 +90,12 @@ mod tests {
     use super::super::fixtures::{TestStep, leader, violation_text};
     use super::*;
 
+    /// Checks a step of the leader n1: a message from the peer `from`, or a tick if `from` is `None`.
     fn step_at(checker: &mut CheckQuorum, millis: u64, from: Option<u64>) -> Verdict {
         let mut test_step = TestStep::of(leader(1, &[1, 2, 3]));
         test_step.now = Duration::from_millis(millis);
         test_step.cause.from = from.map(PeerId);
-        test_step.cause.why = if from.is_some() {
+        test_step.cause.kind = if from.is_some() {
             CauseKind::Message
         } else {
             CauseKind::Tick
@@ -112,7 +117,7 @@ mod tests {
         assert_eq!(step_at(&mut checker, 0, Some(3)), Ok(()));
         // The election timeout is 500 ms, and the heartbeat 50 ms.
         assert_eq!(step_at(&mut checker, 550, None), Ok(()));
-        let unheard = step_at(&mut checker, 551, None);
-        assert!(violation_text(unheard).contains("n1 leads on and hears no quorum"));
+        let verdict = step_at(&mut checker, 551, None);
+        assert!(violation_text(verdict).contains("n1 leads on and hears no quorum"));
     }
 }

@@ -1,5 +1,6 @@
-//! A leader commits an entry only if a quorum of the valid configuration has the entry. The last entry that it commits
-//! must be of its own term (dissertation 3.6.2, 4.3). A dead peer counts with the log that it had when it died.
+//! A leader commits an entry only if a quorum of the configuration in effect has the entry. The last entry that the
+//! leader commits must be of its own term (Ongaro's Raft dissertation, sections 3.6.2 and 4.3). For a dead peer, the
+//! checker uses the log that the peer had when it died.
 
 use kagero::raft::{Configuration, Index, Role, Term};
 
@@ -10,42 +11,42 @@ use crate::core::history::History;
 pub fn check(step: &Step<'_>, history: &History) -> Verdict {
     let (log, before) = (step.raft.log(), &step.before);
     let commit = log.commit();
-    let is_leader = step.raft.role() == Role::Leader || step.before.role == Role::Leader;
+    let is_or_was_leader = step.raft.role() == Role::Leader || step.before.role == Role::Leader;
     let is_same_term = step.raft.term() == before.term || step.was_elected();
-    if !is_leader || !is_same_term || commit == before.commit {
+    if !is_or_was_leader || !is_same_term || commit == before.commit {
         return Ok(());
     }
-    let term = |index: Index| {
+    let term_at = |index: Index| {
         let peer_log = history.peer_log(step.peer)?;
         peer_log.term(index)
     };
-    ensure(term(commit) == Some(step.raft.term()), || {
+    ensure(term_at(commit) == Some(step.raft.term()), || {
         format!(
             "n{} leads term {} and committed {commit} of term {:?}",
             step.peer.0,
             step.raft.term(),
-            term(commit)
+            term_at(commit)
         )
     })?;
     // Entries up to the index of the old configuration (the newest one before the step) need a quorum of the old
     // configuration. For later entries, a quorum of a configuration that became valid during the step is also enough.
-    let old = history.configuration_before(before);
+    let old_configuration = history.configuration_before(before);
     let (configuration_index, _) = before.configuration;
-    let committed_by_old = commit.min(configuration_index);
-    if committed_by_old > before.commit {
+    let last_under_old = commit.min(configuration_index);
+    if last_under_old > before.commit {
         check_quorum_has_entry(
             step,
             history,
-            (committed_by_old, term(committed_by_old)),
-            &[old],
+            (last_under_old, term_at(last_under_old)),
+            &[old_configuration],
         )?;
     }
     if commit > configuration_index {
         check_quorum_has_entry(
             step,
             history,
-            (commit, term(commit)),
-            &[old, log.configuration()],
+            (commit, term_at(commit)),
+            &[old_configuration, log.configuration()],
         )?;
     }
     Ok(())
@@ -84,7 +85,7 @@ mod tests {
     use super::*;
 
     /// n1 leads term 2 and has committed its first entry.
-    fn committed() -> TestStep {
+    fn committing_step() -> TestStep {
         let mut raft = leader(1, &[1, 2, 3]);
         let appended = Message::Appended {
             matched: 2,
@@ -104,14 +105,14 @@ mod tests {
 
     #[test]
     fn entry_on_a_quorum_may_be_committed() {
-        let test_step = committed();
+        let test_step = committing_step();
         let history = history_with(&[1, 2, 3], &[&test_step.raft, &follower_with_term(3, 2)]);
         assert_eq!(check(&test_step.step(), &history), Ok(()));
     }
 
     #[test]
     fn commit_without_quorum_is_refused() {
-        let test_step = committed();
+        let test_step = committing_step();
         // n2 has another entry at this index, n3 has none.
         let history = history_with(&[1, 2, 3], &[&test_step.raft, &follower_with_term(2, 3)]);
         let verdict = check(&test_step.step(), &history);
@@ -119,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_terms_entry_is_not_counted() {
-        let test_step = committed();
+    fn committing_an_entry_of_an_earlier_term_is_refused() {
+        let test_step = committing_step();
         // The leader's entry at this index is of an earlier term.
         let history = history_with(
             &[1, 2, 3],

@@ -1,4 +1,5 @@
-//! Leader completeness: every later leader has all entries that were committed in earlier terms (dissertation 3.6.3).
+//! Leader completeness: every later leader has all entries that were committed in earlier terms (Ongaro's Raft
+//! dissertation, section 3.6.3).
 
 use super::{Step, Verdict, ensure};
 use crate::core::history::History;
@@ -13,11 +14,11 @@ pub fn check(step: &Step<'_>, history: &History) -> Verdict {
         let Some(committed) = history.committed_at(index) else {
             continue;
         };
-        if committed.seen < term {
+        if committed.commit_term < term {
             ensure(log.term(index) == Some(committed.entry.term), || {
                 format!(
                     "n{} leads term {term} without entry {index}, committed in term {}",
-                    step.peer.0, committed.seen
+                    step.peer.0, committed.commit_term
                 )
             })?;
         }
@@ -30,22 +31,23 @@ mod tests {
     use super::super::fixtures::{TestStep, entry, history_with, leader, violation_text};
     use super::*;
 
-    /// Checks the new leader n1 against a committed entry at index 2. n1 leads term 2, and its entry 2 is of term 2.
-    fn verdict(committed_term: u64, seen_in: u64) -> Verdict {
+    /// Checks the new leader n1 against an entry at index 2 that was written in `entry_term` and committed in
+    /// `commit_term`. The peer n1 leads term 2, and its entry 2 is of term 2.
+    fn check_new_leader(entry_term: u64, commit_term: u64) -> Verdict {
         let mut history = history_with(&[1, 2, 3], &[]);
-        history.commit(&entry(2, committed_term, "a"), seen_in);
+        history.commit(&entry(2, entry_term, "a"), commit_term);
         check(&TestStep::elected(leader(1, &[1, 2, 3])).step(), &history)
     }
 
     #[test]
     fn leader_without_committed_entry_is_refused() {
-        assert!(violation_text(verdict(1, 1)).contains("without entry 2, committed in term 1"));
+        assert!(violation_text(check_new_leader(1, 1)).contains("without entry 2, committed in term 1"));
     }
 
     #[test]
     fn leader_with_all_committed_entries_is_accepted() {
-        assert_eq!(verdict(2, 1), Ok(()));
+        assert_eq!(check_new_leader(2, 1), Ok(()));
         // The leader need not have entries that were committed in its own term or later.
-        assert_eq!(verdict(1, 2), Ok(()));
+        assert_eq!(check_new_leader(1, 2), Ok(()));
     }
 }

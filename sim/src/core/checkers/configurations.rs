@@ -1,6 +1,7 @@
-//! Checks membership changes. Every quorum of a configuration must overlap every quorum of the next configuration.
-//! A leader starts a change only after the previous change and an entry of its own term are committed (dissertation
-//! 4.1, 4.3; raft-dev 2015). The membership plan promotes only members that keep up with the leader's log.
+//! Checks membership changes. Every quorum of a configuration must overlap every quorum of the next configuration. A
+//! leader starts a change only after the previous change and an entry of its own term are committed (Ongaro's Raft
+//! dissertation, sections 4.1 and 4.3, and his correction on the raft-dev list in 2015). The membership plan
+//! (`plan_membership`, which chooses the changes) promotes only members that keep up with the leader's log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
 /// How long a peer must have been a member before its promotion; the same as `CAUGHT_UP_FOR` in `src/raft/progress.rs`.
-/// Clocks are correct in runs that follow the membership plan.
+/// Runs that follow the membership plan have no clock faults, so the simulation's time can be compared with this delay.
 const PROMOTION_DELAY: Duration = Duration::from_secs(1);
 
 /// When each member was first seen in a configuration.
@@ -25,9 +26,9 @@ impl Configurations {
     pub fn on_step(&mut self, step: &Step<'_>, history: &History) -> Verdict {
         let log = step.raft.log();
         if step.ready.restore.is_some() {
-            let known = log.configurations().next().map(|(_, known)| known);
+            let restored = log.configurations().next().map(|(_, restored)| restored);
             let expected = history.configuration_at(log.base());
-            ensure(known == Some(expected), || {
+            ensure(restored == Some(expected), || {
                 format!("n{} restored and has another configuration", step.peer.0)
             })?;
         }
@@ -54,7 +55,7 @@ impl Configurations {
             Self::check_successor(step, history, previous, (at, next))?;
             previous = (at, next);
         }
-        if matches!(step.cause.why, CauseKind::Plan) {
+        if matches!(step.cause.kind, CauseKind::Plan) {
             self.check_promotions(step, history, new)?;
         }
         Ok(())
@@ -63,22 +64,22 @@ impl Configurations {
     fn check_successor(
         step: &Step<'_>,
         history: &History,
-        (before, old): (Index, &Configuration),
-        (at, new): (Index, &Configuration),
+        (old_index, old): (Index, &Configuration),
+        (new_index, new): (Index, &Configuration),
     ) -> Verdict {
         let (peer, commit) = (step.peer.0, step.raft.log().commit());
-        ensure(before <= commit, || {
-            format!("n{peer}: two changes in flight, {before} and {at}")
+        ensure(old_index <= commit, || {
+            format!("n{peer}: two changes in flight, {old_index} and {new_index}")
         })?;
         let peer_log = history.peer_log(step.peer);
         let has_committed_in_term = peer_log.and_then(|peer_log| peer_log.term(commit))
             == Some(step.before.term)
             || step.was_elected();
         ensure(has_committed_in_term, || {
-            format!("n{peer}: change {at} before an entry of its own term was committed")
+            format!("n{peer}: change {new_index} before an entry of its own term was committed")
         })?;
         ensure(quorums_overlap(old, new), || {
-            format!("the quorums of {before} and {at} can miss each other")
+            format!("the quorums of {old_index} and {new_index} can miss each other")
         })
     }
 
@@ -111,13 +112,14 @@ impl Configurations {
 
 /// Whether every quorum of one configuration shares a peer with every quorum of the other.
 fn quorums_overlap(old: &Configuration, new: &Configuration) -> bool {
-    let halves = [&old.voters, &old.outgoing, &new.voters, &new.outgoing];
-    let all: BTreeSet<PeerId> = halves.into_iter().flatten().copied().collect();
-    let all: Vec<PeerId> = all.into_iter().collect();
-    let position = |peer: PeerId| all.binary_search(&peer).unwrap_or(all.len());
-    (0_u32..1 << all.len()).all(|subset| {
-        let inside = |peer| subset & (1 << position(peer)) != 0;
-        !(is_quorum(old, inside) && is_quorum(new, |peer| !inside(peer)))
+    let voter_sets = [&old.voters, &old.outgoing, &new.voters, &new.outgoing];
+    let peers: BTreeSet<PeerId> = voter_sets.into_iter().flatten().copied().collect();
+    let peers: Vec<PeerId> = peers.into_iter().collect();
+    let position = |peer: PeerId| peers.binary_search(&peer).unwrap_or(peers.len());
+    // Tries every split of the peers into two groups. `subset` has one bit for each peer.
+    (0_u32..1 << peers.len()).all(|subset| {
+        let is_in_subset = |peer| subset & (1 << position(peer)) != 0;
+        !(is_quorum(old, is_in_subset) && is_quorum(new, |peer| !is_in_subset(peer)))
     })
 }
 
@@ -140,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_after_the_last_is_committed_is_accepted() {
+    fn a_change_is_accepted_if_the_previous_change_is_committed() {
         let test_step = step_adding_learner();
         let history = history_with(&[1], &[&test_step.raft]);
         let verdict = Configurations::default().on_step(&test_step.step(), &history);
@@ -170,7 +172,8 @@ mod tests {
         (test_step.before.term, test_step.before.role) = (1, Role::Leader);
         let history = history_with(&[1], &[&test_step.raft]);
         let mut step = test_step.step();
-        // n1 led this term before the step too; only the entry at its commit index is of another term.
+        // n1 already led this term before the step. But `earlier_history` has no entry of this term at its commit
+        // index.
         step.before.term = test_step.raft.term();
         let earlier_history = history_with(&[1], &[]);
         let verdict = Configurations::default().on_step(&step, &earlier_history);
@@ -185,16 +188,16 @@ mod tests {
     #[test]
     fn a_member_promoted_too_soon_is_refused() {
         let mut test_step = step_adding_learner();
-        test_step.cause.why = CauseKind::Plan;
+        test_step.cause.kind = CauseKind::Plan;
         let history = history_with(&[1], &[&test_step.raft]);
         let mut checker = Configurations::default();
         checker.members_since.insert(PeerId(2), test_step.now);
-        let both = voters(&[1, 2]);
-        let verdict = checker.check_promotions(&test_step.step(), &history, &both);
+        let two_voters = voters(&[1, 2]);
+        let verdict = checker.check_promotions(&test_step.step(), &history, &two_voters);
         assert!(violation_text(verdict).contains("n2 was promoted after 0ns"));
         let since = test_step.now.saturating_sub(PROMOTION_DELAY);
         checker.members_since.insert(PeerId(2), since);
-        let verdict = checker.check_promotions(&test_step.step(), &history, &both);
+        let verdict = checker.check_promotions(&test_step.step(), &history, &two_voters);
         assert_eq!(verdict, Ok(()));
     }
 

@@ -1,5 +1,5 @@
 //! Election safety: a term has at most one leader. A quorum of the leader's own configuration must have voted for the
-//! leader (dissertation 3.4; joint quorums 4.3).
+//! leader (Ongaro's Raft dissertation, section 3.4; for joint quorums, section 4.3).
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ pub struct ElectionSafety {
 }
 
 impl ElectionSafety {
-    /// Checks won elections.
+    /// Checks a step in which a peer won an election.
     pub fn on_step(&mut self, step: &Step<'_>, history: &History) -> Verdict {
         if !step.was_elected() {
             return Ok(());
@@ -26,8 +26,8 @@ impl ElectionSafety {
             format!("term {term} has two leaders: n{} and n{}", leader.0, peer.0)
         })?;
         let configuration = history.configuration_before(&step.before);
-        let voted = |voter| history.votes.get(&(voter, term)) == Some(&peer);
-        ensure(is_quorum(configuration, voted), || {
+        let has_voted_for_leader = |voter| history.votes.get(&(voter, term)) == Some(&peer);
+        ensure(is_quorum(configuration, has_voted_for_leader), || {
             format!("n{} leads term {term} without a quorum's votes", peer.0)
         })
     }
@@ -38,27 +38,28 @@ mod tests {
     use super::super::fixtures::{TestStep, history_with, leader, violation_text};
     use super::*;
 
-    fn with_votes(ids: &[u64], votes: &[(u64, u64)]) -> History {
+    /// A history with these voters, and with these votes in term 2, each given as (voter, candidate).
+    fn history_with_votes(ids: &[u64], votes: &[(u64, u64)]) -> History {
         let mut history = history_with(ids, &[]);
-        for (voter, to) in votes {
-            history.votes.insert((PeerId(*voter), 2), PeerId(*to));
+        for (voter, candidate) in votes {
+            history.votes.insert((PeerId(*voter), 2), PeerId(*candidate));
         }
         history
     }
 
     #[test]
     fn a_quorum_elects_one_leader() {
-        let history = with_votes(&[1, 2, 3], &[(1, 1), (3, 1)]);
-        let won = TestStep::elected(leader(1, &[1, 2, 3]));
+        let history = history_with_votes(&[1, 2, 3], &[(1, 1), (3, 1)]);
+        let winning_step = TestStep::elected(leader(1, &[1, 2, 3]));
         let mut checker = ElectionSafety::default();
-        assert_eq!(checker.on_step(&won.step(), &history), Ok(()));
+        assert_eq!(checker.on_step(&winning_step.step(), &history), Ok(()));
         let still_leader = TestStep::of(leader(1, &[1, 2, 3]));
         assert_eq!(checker.on_step(&still_leader.step(), &history), Ok(()));
     }
 
     #[test]
     fn two_leaders_of_a_term_are_refused() {
-        let history = with_votes(&[1, 2, 3], &[(1, 1), (2, 2), (3, 1)]);
+        let history = history_with_votes(&[1, 2, 3], &[(1, 1), (2, 2), (3, 1)]);
         let mut checker = ElectionSafety::default();
         let (one, other) = (leader(1, &[1, 2, 3]), leader(2, &[1, 2, 3]));
         let first = checker.on_step(&TestStep::elected(one).step(), &history);
@@ -69,9 +70,9 @@ mod tests {
 
     #[test]
     fn a_leader_without_a_quorums_votes_is_refused() {
-        let history = with_votes(&[1, 2, 3], &[(1, 1), (3, 2)]);
-        let won = TestStep::elected(leader(1, &[1, 2, 3]));
-        let verdict = ElectionSafety::default().on_step(&won.step(), &history);
+        let history = history_with_votes(&[1, 2, 3], &[(1, 1), (3, 2)]);
+        let winning_step = TestStep::elected(leader(1, &[1, 2, 3]));
+        let verdict = ElectionSafety::default().on_step(&winning_step.step(), &history);
         assert!(violation_text(verdict).contains("without a quorum's votes"));
     }
 }

@@ -11,16 +11,16 @@ use kagero::raft::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use super::{Before, Cause, CauseKind, Step};
-use crate::core::history::{History, Written};
+use super::{StateBefore, Cause, CauseKind, Step};
+use crate::core::history::{History, LogChanges};
 
 const CLUSTER: ClusterId = ClusterId { id: 7, epoch: 3 };
 /// A time at which every timeout of a new core has expired.
 const AFTER_ALL_TIMEOUTS: Duration = Duration::from_secs(5);
 
 /// A configuration with these voters and no other members.
-pub(super) fn voters(ids: &[u64]) -> Configuration {
-    let voters: Vec<PeerId> = ids.iter().copied().map(PeerId).collect();
+pub(super) fn voters(voter_ids: &[u64]) -> Configuration {
+    let voters: Vec<PeerId> = voter_ids.iter().copied().map(PeerId).collect();
     Configuration {
         contacts: voters.iter().map(|peer| (*peer, Bytes::new())).collect(),
         voters: voters.into_iter().collect(),
@@ -28,17 +28,17 @@ pub(super) fn voters(ids: &[u64]) -> Configuration {
     }
 }
 
-/// A new voter that has done nothing yet.
-pub(super) fn new_voter(id: u64, ids: &[u64]) -> Raft {
-    let start = Start::Bootstrap(voters(ids));
-    let entropy = StdRng::seed_from_u64(id);
+/// The voter `id` of a new cluster. It has done nothing yet.
+pub(super) fn new_voter(id: u64, voter_ids: &[u64]) -> Raft {
+    let start = Start::Bootstrap(voters(voter_ids));
+    let rng = StdRng::seed_from_u64(id);
     Raft::new(
         Config::default(),
         PeerId(id),
         CLUSTER,
         start,
         Duration::ZERO,
-        entropy,
+        rng,
     )
 }
 
@@ -63,17 +63,17 @@ pub(super) fn deliver(raft: &mut Raft, from: u64, term: Term, message: Message) 
 }
 
 /// A voter that all others have elected: it leads term 2, whose first entry has index 2.
-pub(super) fn leader(id: u64, ids: &[u64]) -> Raft {
-    let mut raft = new_voter(id, ids);
+pub(super) fn leader(id: u64, voter_ids: &[u64]) -> Raft {
+    let mut raft = new_voter(id, voter_ids);
     raft.step(Input::Tick, AFTER_ALL_TIMEOUTS);
-    for from in ids.iter().copied().filter(|from| *from != id) {
+    for from in voter_ids.iter().copied().filter(|from| *from != id) {
         let granted = Message::PreVoteReply {
             term: BOOTSTRAP_TERM,
             granted: true,
         };
         deliver(&mut raft, from, BOOTSTRAP_TERM, granted);
     }
-    for from in ids.iter().copied().filter(|from| *from != id) {
+    for from in voter_ids.iter().copied().filter(|from| *from != id) {
         let term = raft.term();
         deliver(&mut raft, from, term, Message::VoteReply { granted: true });
     }
@@ -90,7 +90,8 @@ pub(super) fn entry(index: Index, term: Term, text: &'static str) -> Entry {
     }
 }
 
-/// A follower in a cluster of three voters that n9 leads. It has `entries`, which are committed up to `commit`.
+/// A follower in a cluster with the voters `id`, n8 and n9. The leader is n9. The follower has `entries`, which are
+/// committed up to `commit`.
 pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
     let mut raft = new_voter(id, &[id, 8, 9]);
     let term = entries.last().map_or(BOOTSTRAP_TERM, |last| last.term);
@@ -113,22 +114,22 @@ pub(super) fn follower(id: u64, entries: &[Entry], commit: Index) -> Raft {
 /// A step that a test can modify before a checker sees it.
 pub(super) struct TestStep {
     pub raft: Raft,
-    pub before: Before,
+    pub before: StateBefore,
     pub cause: Cause,
     pub ready: Ready,
-    pub written: Written,
+    pub written: LogChanges,
     pub now: Duration,
     pub config: Config,
 }
 
 impl TestStep {
-    /// A step that did nothing.
+    /// A step of this core that changed nothing.
     pub(super) fn of(raft: Raft) -> Self {
         Self {
-            before: Before::of(&raft),
+            before: StateBefore::of(&raft),
             cause: Cause::new(CauseKind::Other),
             ready: Ready::default(),
-            written: Written {
+            written: LogChanges {
                 from: raft.log().last() + 1,
                 replaced: None,
             },
@@ -163,7 +164,7 @@ impl TestStep {
         test_step
     }
 
-    /// The step as checkers get it.
+    /// The step in the form that checkers take.
     pub(super) fn step(&self) -> Step<'_> {
         Step {
             peer: self.raft.id(),
@@ -173,23 +174,23 @@ impl TestStep {
             ready: &self.ready,
             written: self.written,
             now: self.now,
-            local: self.now,
+            local_time: self.now,
             config: &self.config,
         }
     }
 }
 
 /// A history with these initial voters and the current logs of these cores.
-pub(super) fn history_with(ids: &[u64], rafts: &[&Raft]) -> History {
-    let mut history = History::new(voters(ids));
+pub(super) fn history_with(voter_ids: &[u64], rafts: &[&Raft]) -> History {
+    let mut history = History::new(voters(voter_ids));
     for raft in rafts {
-        let fresh_voter = new_voter(raft.id().0, ids);
-        history.begin(raft.id(), &fresh_voter);
+        let fresh_voter = new_voter(raft.id().0, voter_ids);
+        history.add_peer(raft.id(), &fresh_voter);
         let cause = Cause {
             writes_after: Some(BOOTSTRAP_INDEX),
             ..Cause::new(CauseKind::Message)
         };
-        let before = Before::of(raft);
+        let before = StateBefore::of(raft);
         history.observe(raft.id(), raft, &before, &cause, &Ready::default());
     }
     history

@@ -1,5 +1,5 @@
-//! A leadership transfer goes only to a peer that has the leader's whole log (dissertation 3.10). Another peer could
-//! not win the election, and the cluster would needlessly be without a leader.
+//! A leadership transfer goes only to a peer that has the leader's whole log (Ongaro's Raft dissertation, section
+//! 3.10). A peer that lacks entries could not win the election, and the cluster would needlessly be without a leader.
 
 use kagero::raft::{Message, Role};
 
@@ -30,6 +30,7 @@ mod tests {
     use super::super::fixtures::{TestStep, entry, follower, history_with, leader, violation_text};
     use super::*;
 
+    /// Checks a TimeoutNow to a peer whose last entry is of this term. The leader's last entry is of term 2.
     fn check_timeout_now(term: u64) -> Verdict {
         let test_step = TestStep::sent(leader(1, &[1, 2, 3]), 2, Message::TimeoutNow);
         let target = follower(2, &[entry(2, term, "a")], 1);

@@ -1,8 +1,8 @@
 //! Log matching: entries with the same index and term are equal in all logs, and so are all entries before them
-//! (dissertation 3.5).
+//! (Ongaro's Raft dissertation, section 3.5).
 //!
 //! The check uses induction. Every written entry must equal the first entry that was seen with the same index and term.
-//! Both entries must also have the same predecessor.
+//! Both entries must also have predecessors of the same term.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::{Step, Verdict, ensure};
 /// Every entry that was ever written, with its predecessor's term if that was known.
 #[derive(Debug, Default)]
 pub struct LogMatching {
-    known: BTreeMap<(Index, Term), (Entry, Option<Term>)>,
+    first_seen: BTreeMap<(Index, Term), (Entry, Option<Term>)>,
 }
 
 impl LogMatching {
@@ -25,36 +25,36 @@ impl LogMatching {
                 continue;
             };
             let previous_term = log.term(index - 1);
-            let (known, known_previous_term) = self
-                .known
+            let (first_entry, first_previous_term) = self
+                .first_seen
                 .entry((index, entry.term))
                 .or_insert_with(|| (entry.clone(), previous_term));
-            ensure(known == entry && entry.index == index, || {
+            ensure(first_entry == entry && entry.index == index, || {
                 format!("n{}: two entries {index}@{}", step.peer.0, entry.term)
             })?;
-            let is_same = previous_term.is_none()
-                || known_previous_term.is_none()
-                || previous_term == *known_previous_term;
-            ensure(is_same, || {
+            let has_same_predecessor = previous_term.is_none()
+                || first_previous_term.is_none()
+                || previous_term == *first_previous_term;
+            ensure(has_same_predecessor, || {
                 format!(
-                    "n{}: {index}@{} follows term {previous_term:?}, elsewhere {known_previous_term:?}",
+                    "n{}: {index}@{} follows term {previous_term:?}, elsewhere {first_previous_term:?}",
                     step.peer.0, entry.term
                 )
             })?;
-            *known_previous_term = known_previous_term.or(previous_term);
+            *first_previous_term = first_previous_term.or(previous_term);
         }
         Ok(())
     }
 
-    /// Checks a whole log, in case it changed without an observed write.
+    /// Checks a whole log. This finds entries that changed although `on_step` saw no write.
     pub fn audit(&self, peer: PeerId, raft: &Raft) -> Verdict {
         let log = raft.log();
         for index in log.base() + 1..=log.last() {
             let Some(entry) = log.get(index) else {
                 return Err(format!("n{} lacks entry {index} of its log", peer.0));
             };
-            let known = self.known.get(&(index, entry.term));
-            ensure(known.is_some_and(|(known, _)| known == entry), || {
+            let recorded = self.first_seen.get(&(index, entry.term));
+            ensure(recorded.is_some_and(|(first_entry, _)| first_entry == entry), || {
                 format!("n{}'s entry {index}@{} is unknown", peer.0, entry.term)
             })?;
         }

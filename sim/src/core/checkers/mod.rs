@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kagero::raft::{Config, Configuration, Index, PeerId, Raft, Ready, Role, Term};
 
-use super::history::{History, Written};
+use super::history::{History, LogChanges};
 
 pub mod acknowledged;
 mod append_only;
@@ -44,7 +44,7 @@ pub struct Violation {
     pub text: String,
 }
 
-/// Names of all properties, which are the names of their files; `calm.rs` checks liveness.
+/// Names of all properties, which are the names of their files. The exception is liveness, which `core/calm.rs` checks.
 pub const PROPERTIES: [&str; 18] = [
     "acknowledged",
     "append_only",
@@ -73,7 +73,7 @@ pub struct Verdicts {
     /// Whether the run continues after a violation.
     pub should_continue: bool,
     /// The first violation of each property, if the run continues.
-    pub broken: Vec<Violation>,
+    pub violations: Vec<Violation>,
 }
 
 impl Verdicts {
@@ -86,9 +86,9 @@ impl Verdicts {
         if !self.should_continue {
             return Err(violation);
         }
-        let mut known = self.broken.iter();
-        if known.all(|known| known.property != property) {
-            self.broken.push(violation);
+        let mut recorded = self.violations.iter();
+        if recorded.all(|earlier| earlier.property != property) {
+            self.violations.push(violation);
         }
         Ok(())
     }
@@ -96,14 +96,14 @@ impl Verdicts {
 
 /// A peer's state before a step.
 #[derive(Clone, Copy, Debug)]
-pub struct Before {
+pub struct StateBefore {
     /// Its role.
     pub role: Role,
     /// Its term.
     pub term: Term,
     /// The leader that it followed.
     pub leader: Option<PeerId>,
-    /// The last index before the start of its log.
+    /// The index just before the first entry of its log.
     pub base: Index,
     /// The last index of its log.
     pub last: Index,
@@ -113,7 +113,7 @@ pub struct Before {
     pub configuration: (Index, Term),
 }
 
-impl Before {
+impl StateBefore {
     /// The current state of a peer.
     pub fn of(raft: &Raft) -> Self {
         let log = raft.log();
@@ -143,7 +143,7 @@ pub enum CauseKind {
     Foreign,
     /// A proposal with this many payloads.
     Propose(usize),
-    /// A change that the membership plan wants.
+    /// A membership change that `plan_membership` chose.
     Plan,
     /// Anything else.
     Other,
@@ -153,7 +153,7 @@ pub enum CauseKind {
 #[derive(Clone, Debug)]
 pub struct Cause {
     /// The kind of cause.
-    pub why: CauseKind,
+    pub kind: CauseKind,
     /// The sender, if the cause was a message.
     pub from: Option<PeerId>,
     /// Only entries after this index can have been written; `None` means only new entries at the end of the log.
@@ -162,9 +162,9 @@ pub struct Cause {
 
 impl Cause {
     /// A cause that is not a message.
-    pub fn new(why: CauseKind) -> Self {
+    pub fn new(kind: CauseKind) -> Self {
         Self {
-            why,
+            kind,
             from: None,
             writes_after: None,
         }
@@ -178,18 +178,18 @@ pub struct Step<'a> {
     /// The core after the step.
     pub raft: &'a Raft,
     /// The core's state before the step.
-    pub before: Before,
+    pub before: StateBefore,
     /// The cause of the step.
     pub cause: &'a Cause,
     /// The result of the step.
     pub ready: &'a Ready,
     /// The entries that the step wrote.
-    pub written: Written,
+    pub written: LogChanges,
     /// The simulation's time, which no clock fault changes.
     pub now: Duration,
     /// The peer's own time.
-    pub local: Duration,
-    /// The core's configuration.
+    pub local_time: Duration,
+    /// The core's settings, such as timeouts and limits.
     pub config: &'a Config,
 }
 
@@ -211,8 +211,8 @@ impl Step<'_> {
 /// Whether the peers for which `has_agreed` is true are a quorum. This does not use the core's own function, which is
 /// under test.
 pub fn is_quorum(configuration: &Configuration, has_agreed: impl Fn(PeerId) -> bool) -> bool {
-    let has_majority = |half: &BTreeSet<PeerId>| {
-        2 * half.iter().filter(|id| has_agreed(**id)).count() > half.len()
+    let has_majority = |voters: &BTreeSet<PeerId>| {
+        2 * voters.iter().filter(|id| has_agreed(**id)).count() > voters.len()
     };
     has_majority(&configuration.voters)
         && (configuration.outgoing.is_empty() || has_majority(&configuration.outgoing))
@@ -226,7 +226,7 @@ fn ensure(holds: bool, describe_violation: impl FnOnce() -> String) -> Verdict {
     }
 }
 
-/// All checkers that judge single steps.
+/// The state of the checkers that judge single steps.
 #[derive(Debug, Default)]
 pub struct Checkers {
     election_safety: election_safety::ElectionSafety,

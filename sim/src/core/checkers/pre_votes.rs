@@ -1,5 +1,6 @@
 //! A peer becomes a candidate only if a quorum of its configuration has granted it a pre-vote, or if the leader sent it
-//! TimeoutNow (dissertation 9.6). So an isolated peer cannot raise the term and force the leader to step down.
+//! TimeoutNow (Ongaro's Raft dissertation, section 9.6). So an isolated peer cannot raise the term and force the leader
+//! to step down.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,7 @@ use kagero::raft::{Message, PeerId, Role, Term};
 use super::{CauseKind, Step, Verdict, ensure, is_quorum};
 use crate::core::history::History;
 
-/// The peers that granted a pre-vote, keyed by the candidate and the candidate's term.
+/// The peers that granted a pre-vote, keyed by the peer that asked and its term before the election.
 #[derive(Debug, Default)]
 pub struct PreVotes {
     granted: BTreeMap<(PeerId, Term), BTreeSet<PeerId>>,
@@ -27,16 +28,16 @@ impl PreVotes {
                 self.granted.entry(key).or_default().insert(step.peer);
             }
         }
-        let (term, before) = (step.raft.term(), step.before.term);
+        let (term, previous_term) = (step.raft.term(), step.before.term);
         let becomes_candidate =
-            matches!(step.raft.role(), Role::Candidate | Role::Leader) && term > before;
-        if !becomes_candidate || matches!(step.cause.why, CauseKind::TimeoutNow) {
+            matches!(step.raft.role(), Role::Candidate | Role::Leader) && term > previous_term;
+        if !becomes_candidate || matches!(step.cause.kind, CauseKind::TimeoutNow) {
             return Ok(());
         }
-        let granted = self.granted.get(&(step.peer, before));
-        let agreed = |peer| peer == step.peer || granted.is_some_and(|g| g.contains(&peer));
+        let granted = self.granted.get(&(step.peer, previous_term));
+        let has_agreed = |peer| peer == step.peer || granted.is_some_and(|g| g.contains(&peer));
         let configuration = history.configuration_before(&step.before);
-        ensure(is_quorum(configuration, agreed), || {
+        ensure(is_quorum(configuration, has_agreed), || {
             format!("n{} stands in term {term} unasked", step.peer.0)
         })
     }
@@ -47,9 +48,9 @@ mod tests {
     use super::super::fixtures::{TestStep, history_with, leader, new_voter, violation_text};
     use super::*;
 
-    fn becomes_candidate(why: CauseKind) -> TestStep {
+    fn becomes_candidate(kind: CauseKind) -> TestStep {
         let mut test_step = TestStep::elected(leader(1, &[1, 2, 3]));
-        (test_step.before.term, test_step.cause.why) = (1, why);
+        (test_step.before.term, test_step.cause.kind) = (1, kind);
         test_step
     }
 
@@ -89,7 +90,7 @@ mod tests {
             checker.on_step(&pre_vote_from(2, 0).step(), &history),
             Ok(())
         );
-        let old = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
-        assert!(violation_text(old).contains("unasked"));
+        let with_outdated_pre_vote = checker.on_step(&becomes_candidate(CauseKind::Tick).step(), &history);
+        assert!(violation_text(with_outdated_pre_vote).contains("unasked"));
     }
 }

@@ -1,5 +1,6 @@
-//! Checks that reads are linearizable (dissertation 6.4). A read's index must cover every entry that any peer had
-//! committed before the request. The state that is read must be at least as new. Each read is answered exactly once.
+//! Checks that reads are linearizable (Ongaro's Raft dissertation, section 6.4). A read's index must cover every entry
+//! that any peer had committed before the request. The state that is read must be at least as new. Each read is
+//! answered exactly once.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +10,13 @@ use kagero::store::Revision;
 use super::{Verdict, ensure};
 
 #[derive(Clone, Copy, Debug)]
-struct PendingRead {
+struct UnansweredRead {
     peer: PeerId,
     min_index: Index,
     min_revision: Revision,
 }
 
-/// An answered read that must wait until its peer has applied this index.
+/// An answered read that must wait until its peer has applied `index`.
 #[derive(Clone, Copy, Debug)]
 struct WaitingRead {
     tag: Tag,
@@ -26,7 +27,7 @@ struct WaitingRead {
 /// Reads that are not finished.
 #[derive(Debug, Default)]
 pub struct Reads {
-    asked: BTreeMap<Tag, PendingRead>,
+    unanswered: BTreeMap<Tag, UnansweredRead>,
     waiting: BTreeMap<PeerId, Vec<WaitingRead>>,
 }
 
@@ -39,9 +40,9 @@ impl Reads {
         peer: PeerId,
         (min_index, min_revision): (Index, Revision),
     ) {
-        self.asked.insert(
+        self.unanswered.insert(
             tag,
-            PendingRead {
+            UnansweredRead {
                 peer,
                 min_index,
                 min_revision,
@@ -49,19 +50,19 @@ impl Reads {
         );
     }
 
-    /// Checks the core's answer to a read.
+    /// Checks the core's answer to a read. `index` is `None` if the core refused the read.
     pub fn on_answer(&mut self, tag: Tag, peer: PeerId, index: Option<Index>) -> Verdict {
-        let Some(asked) = self.asked.remove(&tag) else {
+        let Some(request) = self.unanswered.remove(&tag) else {
             return Err(format!("n{} answered a read that nobody asked", peer.0));
         };
         let Some(index) = index else {
             return Ok(());
         };
-        ensure(index >= asked.min_index, || {
-            let (peer, min_index) = (peer.0, asked.min_index);
+        ensure(index >= request.min_index, || {
+            let (peer, min_index) = (peer.0, request.min_index);
             format!("n{peer} read at {index}, and {min_index} was committed before it was asked")
         })?;
-        let min_revision = asked.min_revision;
+        let min_revision = request.min_revision;
         let read = WaitingRead {
             tag,
             index,
@@ -99,14 +100,14 @@ impl Reads {
 
     /// Forgets the reads at a peer that died.
     pub fn forget(&mut self, peer: PeerId) {
-        self.asked.retain(|_, asked| asked.peer != peer);
+        self.unanswered.retain(|_, request| request.peer != peer);
         self.waiting.remove(&peer);
     }
 
     /// Counts the unanswered reads, plus the answered reads that still wait at a peer selected by `is_relevant`.
     pub fn pending_count(&self, is_relevant: impl Fn(PeerId) -> bool) -> usize {
         let waiting = self.waiting.iter().filter(|(peer, _)| is_relevant(**peer));
-        self.asked.len() + waiting.map(|(_, reads)| reads.len()).sum::<usize>()
+        self.unanswered.len() + waiting.map(|(_, reads)| reads.len()).sum::<usize>()
     }
 }
 
@@ -117,8 +118,9 @@ mod tests {
 
     const PEER: PeerId = PeerId(1);
 
-    /// A read requested when index 5 was committed and the newest store had revision 3.
-    fn asked() -> Reads {
+    /// A checker with one read, which has the tag 9. The read was requested when index 5 was committed and the newest
+    /// store had revision 3.
+    fn checker_with_read() -> Reads {
         let mut reads = Reads::default();
         reads.on_request(9, PEER, (5, 3));
         reads
@@ -126,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_read_that_sees_all_earlier_commits_is_accepted() {
-        let mut reads = asked();
+        let mut reads = checker_with_read();
         assert_eq!(reads.on_answer(9, PEER, Some(6)), Ok(()));
         assert_eq!(
             reads.serve(PEER, (5, 2)),
@@ -137,7 +139,7 @@ mod tests {
         assert_eq!(reads.serve(PEER, (6, 3)), Ok(1));
         assert_eq!(reads.pending_count(|_| true), 0);
         assert_eq!(
-            asked().on_answer(9, PEER, None),
+            checker_with_read().on_answer(9, PEER, None),
             Ok(()),
             "a refusal counts as an answer"
         );
@@ -145,13 +147,13 @@ mod tests {
 
     #[test]
     fn a_read_index_below_the_commit_index_is_refused() {
-        let stale = asked().on_answer(9, PEER, Some(4));
+        let stale = checker_with_read().on_answer(9, PEER, Some(4));
         assert!(violation_text(stale).contains("n1 read at 4, and 5 was committed"));
     }
 
     #[test]
     fn a_read_of_a_stale_state_is_refused() {
-        let mut reads = asked();
+        let mut reads = checker_with_read();
         assert_eq!(reads.on_answer(9, PEER, Some(5)), Ok(()));
         let stale = reads.serve(PEER, (5, 2)).map(|_| ());
         assert!(violation_text(stale).contains("serves read 9 at revision 2, and 3 was there"));
@@ -159,7 +161,7 @@ mod tests {
 
     #[test]
     fn an_answer_without_a_request_is_refused() {
-        let mut reads = asked();
+        let mut reads = checker_with_read();
         assert_eq!(reads.on_answer(9, PEER, Some(5)), Ok(()));
         assert!(violation_text(reads.on_answer(9, PEER, Some(5))).contains("nobody asked"));
     }

@@ -1,5 +1,5 @@
 //! State-machine safety: every peer applies the same entries in the same order, each once, and gets the same state as a
-//! simple model. A snapshot contains exactly the state at its index (dissertation 3.6.3).
+//! simple model. A snapshot contains exactly the state at its index (Ongaro's Raft dissertation, section 3.6.3).
 
 use kagero::raft::{BOOTSTRAP_INDEX, Entry, Index, Payload, PeerId, Snapshot};
 use kagero::store::{Applied, Command, Event, HistoryBounds, Outcome, Record, Store};
@@ -7,19 +7,20 @@ use kagero::store::{Applied, Command, Event, HistoryBounds, Outcome, Record, Sto
 use super::model::{Change, Model, Row};
 use super::{Verdict, ensure};
 use crate::core::history::History;
-use crate::core::peer::Machine;
+use crate::core::peer::StateMachine;
 
 /// The expected result of the entry at one index.
 #[derive(Debug)]
 struct Expected {
     outcome: Option<Outcome>,
     changes: Vec<Change>,
+    /// The digest of the store after the entry. It is 0 until the first peer has applied the entry.
     digest: u64,
 }
 
 /// The model, and the expected result at each index.
 #[derive(Debug)]
-pub struct StateMachine {
+pub struct StateMachineChecker {
     /// The model after the newest index that any peer applied.
     pub model: Model,
     /// Every change, in order.
@@ -28,7 +29,7 @@ pub struct StateMachine {
     empty_digest: u64,
 }
 
-impl Default for StateMachine {
+impl Default for StateMachineChecker {
     fn default() -> Self {
         Self {
             model: Model::default(),
@@ -45,12 +46,13 @@ pub const HISTORY_BOUNDS: HistoryBounds = HistoryBounds {
     bytes_max: 3_000,
 };
 
-impl StateMachine {
-    /// Applies a committed entry to a peer's store; returns the outcome and the verdict.
+impl StateMachineChecker {
+    /// Applies a committed entry to a peer's store. Returns the store's result, if the entry has a command, and the
+    /// verdict.
     pub fn apply(
         &mut self,
         peer: PeerId,
-        machine: &mut Machine,
+        machine: &mut StateMachine,
         entry: &Entry,
         history: &History,
     ) -> (Option<Applied>, Verdict) {
@@ -70,18 +72,18 @@ impl StateMachine {
     fn check_next_entry(
         &mut self,
         peer: PeerId,
-        last: Index,
+        last_applied: Index,
         entry: &Entry,
         history: &History,
     ) -> Verdict {
-        let at = entry.index;
-        ensure(at == last + 1, || {
-            format!("n{} applies {at} after {last}", peer.0)
+        let index = entry.index;
+        ensure(index == last_applied + 1, || {
+            format!("n{} applies {index} after {last_applied}", peer.0)
         })?;
-        match history.committed_at(at) {
-            Some(known) => ensure(known.entry == *entry, || {
-                let terms = (known.entry.term, entry.term);
-                format!("n{} applies another entry {at}: terms {terms:?}", peer.0)
+        match history.committed_at(index) {
+            Some(committed) => ensure(committed.entry == *entry, || {
+                let terms = (committed.entry.term, entry.term);
+                format!("n{} applies another entry {index}: terms {terms:?}", peer.0)
             }),
             None => self.add_expected(entry),
         }
@@ -91,18 +93,18 @@ impl StateMachine {
         &mut self,
         peer: PeerId,
         store: &Store,
-        at: Index,
+        index: Index,
         applied: Option<&Applied>,
     ) -> Verdict {
-        let known = at.checked_sub(BOOTSTRAP_INDEX + 1);
-        let known = known.and_then(|at| self.expected.get_mut(at as usize));
-        let Some(expected) = known else {
-            return Err(format!("n{} applies {at}, which is not known", peer.0));
+        let offset = index.checked_sub(BOOTSTRAP_INDEX + 1);
+        let expected = offset.and_then(|offset| self.expected.get_mut(offset as usize));
+        let Some(expected) = expected else {
+            return Err(format!("n{} applies {index}, which is not known", peer.0));
         };
         let outcome = applied.map(|applied| &applied.outcome);
         ensure(outcome == expected.outcome.as_ref(), || {
             let outcomes = (outcome, &expected.outcome);
-            format!("n{}: entry {at} came to {outcomes:?}", peer.0)
+            format!("n{}: entry {index} came to {outcomes:?}", peer.0)
         })?;
         let Some(Applied { events, .. }) = applied else {
             return Ok(());
@@ -113,15 +115,15 @@ impl StateMachine {
                 .zip(&expected.changes)
                 .all(event_equals_change);
         ensure(is_same, || {
-            let compared = (events, &expected.changes);
-            format!("n{}: entry {at} changed {compared:?}", peer.0)
+            let actual_and_expected = (events, &expected.changes);
+            format!("n{}: entry {index} changed {actual_and_expected:?}", peer.0)
         })?;
         let digest = store.view().digest();
         if expected.digest == 0 {
             expected.digest = digest;
         }
         ensure(expected.digest == digest, || {
-            format!("n{} holds another state after {at}", peer.0)
+            format!("n{} holds another state after {index}", peer.0)
         })?;
         let usage = store.usage();
         let is_bounded = usage.history_events <= HISTORY_BOUNDS.events_max
@@ -132,11 +134,11 @@ impl StateMachine {
     }
 
     /// Restores a state machine from a snapshot.
-    pub fn restore(peer: PeerId, snapshot: &Snapshot) -> Result<Machine, String> {
+    pub fn restore(peer: PeerId, snapshot: &Snapshot) -> Result<StateMachine, String> {
         let store = Store::restore(&snapshot.data)
             .map_err(|error| format!("n{} was given a bad snapshot: {error}", peer.0))?
             .with_history(HISTORY_BOUNDS);
-        Ok(Machine {
+        Ok(StateMachine {
             history_start: store.revision(),
             store,
             applied: snapshot.index,
@@ -151,20 +153,20 @@ impl StateMachine {
         snapshot: &Snapshot,
         history: &History,
     ) -> Verdict {
-        let at = snapshot.index;
-        ensure(at <= history.committed_up_to(), || {
-            format!("n{} restored {at}, which is not committed", peer.0)
+        let index = snapshot.index;
+        ensure(index <= history.committed_up_to(), || {
+            format!("n{} restored {index}, which is not committed", peer.0)
         })?;
-        ensure(store.view().digest() == self.digest(at), || {
-            format!("n{} restored another state of {at}", peer.0)
+        ensure(store.view().digest() == self.digest(index), || {
+            format!("n{} restored another state of {index}", peer.0)
         })?;
-        let term = history.committed_at(at).map(|c| c.entry.term);
+        let term = history.committed_at(index).map(|c| c.entry.term);
         ensure(term.is_none_or(|term| term == snapshot.term), || {
-            format!("n{} restored {at} of term {}", peer.0, snapshot.term)
+            format!("n{} restored {index} of term {}", peer.0, snapshot.term)
         })?;
         ensure(
-            *history.configuration_at(at) == snapshot.configuration,
-            || format!("n{} restored another configuration of {at}", peer.0),
+            *history.configuration_at(index) == snapshot.configuration,
+            || format!("n{} restored another configuration of {index}", peer.0),
         )
     }
 
@@ -174,13 +176,14 @@ impl StateMachine {
         let is_same = view.revision() == self.model.revision
             && view.len() == self.model.rows.len()
             && view.range("").zip(&self.model.rows).all(
-                |((key, record), (expected, model_row))| {
-                    key == expected && row(record) == *model_row
+                |((key, record), (model_key, model_row))| {
+                    key == model_key && to_row(record) == *model_row
                 },
             );
         ensure(is_same, || format!("n{}'s store is not the model", peer.0))
     }
 
+    /// Applies an entry that no peer has applied before to the model, and records the expected result.
     fn add_expected(&mut self, entry: &Entry) -> Verdict {
         let command = match &entry.payload {
             Payload::Command(bytes) => {
@@ -210,30 +213,29 @@ impl StateMachine {
     }
 
     fn digest(&self, index: Index) -> u64 {
-        let at = index.checked_sub(BOOTSTRAP_INDEX + 1);
-        let expected = at.and_then(|at| self.expected.get(at as usize));
+        let offset = index.checked_sub(BOOTSTRAP_INDEX + 1);
+        let expected = offset.and_then(|offset| self.expected.get(offset as usize));
         expected.map_or(self.empty_digest, |expected| expected.digest)
     }
 }
 
 /// Converts a record to a row of the model.
-pub fn row(record: &Record) -> Row {
+pub fn to_row(record: &Record) -> Row {
     let value = record.value.clone();
-    (
-        record.create_revision,
-        record.mod_revision,
-        record.version,
+    Row {
+        create_revision: record.create_revision,
+        mod_revision: record.mod_revision,
+        version: record.version,
         value,
-    )
+    }
 }
 
 /// Whether an event equals a change of the model.
 pub fn event_equals_change((event, change): (&Event, &Change)) -> bool {
-    let (revision, key, old, new) = change;
-    event.revision == *revision
-        && *event.key == **key
-        && event.previous.as_ref().map(row) == *old
-        && event.current.as_ref().map(row) == *new
+    event.revision == change.revision
+        && *event.key == *change.key
+        && event.previous.as_ref().map(to_row) == change.previous
+        && event.current.as_ref().map(to_row) == change.current
 }
 
 #[cfg(test)]
@@ -268,8 +270,8 @@ mod tests {
         }
     }
 
-    fn empty_machine() -> Machine {
-        Machine {
+    fn empty_machine() -> StateMachine {
+        StateMachine {
             store: Store::new().with_history(HISTORY_BOUNDS),
             applied: BOOTSTRAP_INDEX,
             history_start: 0,
@@ -277,77 +279,77 @@ mod tests {
     }
 
     /// The state after one peer has applied these entries.
-    fn applied(entries: &[Entry]) -> (StateMachine, Machine, History) {
-        let (mut state, mut machine) = (StateMachine::default(), empty_machine());
+    fn after_applying(entries: &[Entry]) -> (StateMachineChecker, StateMachine, History) {
+        let (mut checker, mut machine) = (StateMachineChecker::default(), empty_machine());
         let mut history = history_with(&[1], &[]);
         for entry in entries {
-            let (_, verdict) = state.apply(PEER, &mut machine, entry, &history);
+            let (_, verdict) = checker.apply(PEER, &mut machine, entry, &history);
             assert_eq!(verdict, Ok(()));
             history.commit(entry, 2);
         }
-        (state, machine, history)
+        (checker, machine, history)
     }
 
     fn apply_on_second_peer(
-        state: &mut StateMachine,
-        machine: &mut Machine,
+        checker: &mut StateMachineChecker,
+        machine: &mut StateMachine,
         entry: &Entry,
         history: &History,
     ) -> Verdict {
-        state.apply(PeerId(2), machine, entry, history).1
+        checker.apply(PeerId(2), machine, entry, history).1
     }
 
     #[test]
     fn the_same_entries_in_the_same_order_are_accepted() {
         let entries = [put(2, "x"), put(3, "y")];
-        let (mut state, first, history) = applied(&entries);
+        let (mut checker, first, history) = after_applying(&entries);
         let mut other = empty_machine();
         for entry in &entries {
             assert_eq!(
-                apply_on_second_peer(&mut state, &mut other, entry, &history),
+                apply_on_second_peer(&mut checker, &mut other, entry, &history),
                 Ok(())
             );
         }
-        assert_eq!(state.compare(PEER, &first.store), Ok(()));
-        assert_eq!(state.compare(PeerId(2), &other.store), Ok(()));
+        assert_eq!(checker.compare(PEER, &first.store), Ok(()));
+        assert_eq!(checker.compare(PeerId(2), &other.store), Ok(()));
     }
 
     #[test]
-    fn an_entry_left_out_is_refused() {
+    fn skipping_an_entry_is_refused() {
         let entries = [put(2, "x"), put(3, "y")];
-        let (mut state, _, history) = applied(&entries);
-        let verdict = apply_on_second_peer(&mut state, &mut empty_machine(), &entries[1], &history);
+        let (mut checker, _, history) = after_applying(&entries);
+        let verdict = apply_on_second_peer(&mut checker, &mut empty_machine(), &entries[1], &history);
         assert!(violation_text(verdict).contains("n2 applies 3 after 1"));
     }
 
     #[test]
     fn another_entry_at_an_index_is_refused() {
-        let (mut state, _, history) = applied(&[put(2, "x")]);
+        let (mut checker, _, history) = after_applying(&[put(2, "x")]);
         let verdict =
-            apply_on_second_peer(&mut state, &mut empty_machine(), &put(2, "y"), &history);
+            apply_on_second_peer(&mut checker, &mut empty_machine(), &put(2, "y"), &history);
         assert!(violation_text(verdict).contains("applies another entry 2"));
     }
 
     #[test]
     fn another_outcome_and_another_state_are_refused() {
-        let (mut state, _, history) = applied(&[put(2, "x"), put(3, "y")]);
+        let (mut checker, _, history) = after_applying(&[put(2, "x"), put(3, "y")]);
         // This store has a row that no other store has.
         let mut diverged = empty_machine();
         let Payload::Command(bytes) = put(9, "z").payload else {
-            unreachable!("a command was put")
+            unreachable!("`put` returns an entry with a command")
         };
         diverged
             .store
             .apply(&Command::decode(&bytes).expect("the test encoded these bytes"));
-        let verdict = apply_on_second_peer(&mut state, &mut diverged, &put(2, "x"), &history);
+        let verdict = apply_on_second_peer(&mut checker, &mut diverged, &put(2, "x"), &history);
         assert!(violation_text(verdict).contains("entry 2 came to"));
-        assert!(violation_text(state.compare(PEER, &diverged.store)).contains("is not the model"));
-        assert!(state.compare(PEER, &Store::new()).is_err());
+        assert!(violation_text(checker.compare(PEER, &diverged.store)).contains("is not the model"));
+        assert!(checker.compare(PEER, &Store::new()).is_err());
     }
 
     #[test]
     fn a_snapshot_of_another_state_is_refused() {
-        let (state, machine, history) = applied(&[put(2, "x"), put(3, "y")]);
+        let (checker, machine, history) = after_applying(&[put(2, "x"), put(3, "y")]);
         let snapshot = |index| Snapshot {
             index,
             term: 2,
@@ -356,8 +358,8 @@ mod tests {
         };
         let check_snapshot = |snapshot: &Snapshot| {
             let restored =
-                StateMachine::restore(PEER, snapshot).expect("the test encoded these bytes");
-            state.compare_restored(PEER, &restored.store, snapshot, &history)
+                StateMachineChecker::restore(PEER, snapshot).expect("the test encoded these bytes");
+            checker.compare_restored(PEER, &restored.store, snapshot, &history)
         };
         assert_eq!(check_snapshot(&snapshot(3)), Ok(()));
         assert!(violation_text(check_snapshot(&snapshot(2))).contains("another state of 2"));
@@ -378,6 +380,6 @@ mod tests {
             data: Bytes::from_static(b"half"),
             ..snapshot(3)
         };
-        assert!(StateMachine::restore(PEER, &truncated).is_err());
+        assert!(StateMachineChecker::restore(PEER, &truncated).is_err());
     }
 }

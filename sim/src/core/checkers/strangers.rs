@@ -7,7 +7,7 @@ use super::{CauseKind, Step, Verdict, ensure};
 
 /// Checks the effect of a foreign message.
 pub fn check(step: &Step<'_>) -> Verdict {
-    if !matches!(step.cause.why, CauseKind::Foreign) {
+    if !matches!(step.cause.kind, CauseKind::Foreign) {
         return Ok(());
     }
     let (raft, before, log) = (step.raft, &step.before, step.raft.log());
@@ -18,7 +18,7 @@ pub fn check(step: &Step<'_>) -> Verdict {
         && log.commit() == before.commit
         && step.written.replaced.is_none()
         && step.ready.restore.is_none();
-    // A leader may send messages in any step, because a resend is due.
+    // A leader may send messages in any step, because a retransmission may be due.
     let is_silent = before.role == Role::Leader || step.ready.messages.is_empty();
     ensure(is_unchanged && is_silent, || {
         format!("n{} heeded a message that is not for it", step.peer.0)
@@ -34,7 +34,7 @@ mod tests {
 
     fn foreign_step() -> TestStep {
         let mut test_step = TestStep::of(new_voter(1, &[1, 2, 3]));
-        test_step.cause.why = CauseKind::Foreign;
+        test_step.cause.kind = CauseKind::Foreign;
         test_step
     }
 
@@ -44,17 +44,17 @@ mod tests {
     }
 
     #[test]
-    fn a_change_or_an_answer_is_refused() {
-        let mut changed = foreign_step();
-        changed.before.term = 0;
-        assert!(violation_text(check(&changed.step())).contains("n1 heeded"));
-        let mut answered = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, Message::TimeoutNow);
+    fn changing_state_or_answering_after_a_foreign_message_is_refused() {
+        let mut changing_step = foreign_step();
+        changing_step.before.term = 0;
+        assert!(violation_text(check(&changing_step.step())).contains("n1 heeded"));
+        let mut answering_step = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, Message::TimeoutNow);
         assert_eq!(
-            check(&answered.step()),
+            check(&answering_step.step()),
             Ok(()),
             "a message of its own cluster may be answered"
         );
-        answered.cause.why = CauseKind::Foreign;
-        assert!(violation_text(check(&answered.step())).contains("n1 heeded"));
+        answering_step.cause.kind = CauseKind::Foreign;
+        assert!(violation_text(check(&answering_step.step())).contains("n1 heeded"));
     }
 }

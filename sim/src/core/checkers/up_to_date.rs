@@ -1,5 +1,5 @@
-//! A peer votes only for a candidate whose log is at least as complete as the peer's own log (dissertation 3.6.1). This
-//! rule is what guarantees that a new leader has all committed entries.
+//! A peer votes only for a candidate whose log is at least as up to date as the peer's own log (Ongaro's Raft
+//! dissertation, section 3.6.1). This rule guarantees that a new leader has all committed entries.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use kagero::raft::{Index, Message, PeerId, Term};
 
 use super::{Step, Verdict, ensure};
 
-/// Last term and last index of each candidate's log when it asked for votes.
+/// Last term and last index of each candidate's log when it asked for votes, by candidate and election term.
 #[derive(Debug, Default)]
 pub struct UpToDate {
     candidate_log_ends: BTreeMap<(PeerId, Term), (Term, Index)>,
@@ -30,9 +30,9 @@ impl UpToDate {
                     ensure(
                         candidate_log_end.is_some_and(|end| *end >= own_log_end),
                         || {
-                            let (voter, to) = (step.peer.0, envelope.to.0);
+                            let (voter, candidate) = (step.peer.0, envelope.to.0);
                             format!(
-                                "n{voter} has {own_log_end:?} and votes for n{to}, which has {candidate_log_end:?}"
+                                "n{voter} has {own_log_end:?} and votes for n{candidate}, which has {candidate_log_end:?}"
                             )
                         },
                     )?;
@@ -49,38 +49,40 @@ mod tests {
     use super::super::fixtures::{TestStep, entry, follower, violation_text};
     use super::*;
 
+    /// The peer `id`, whose last entry is of `last_term`, asks n1 for its vote in term 9.
     fn vote_request(id: u64, last_term: Term) -> TestStep {
-        let ask = Message::Vote {
+        let request = Message::Vote {
             last: 0,
             last_term: 0,
             transfer: false,
         };
-        let mut test_step = TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, ask);
+        let mut test_step = TestStep::sent(follower(id, &[entry(2, last_term, "a")], 1), 1, request);
         test_step.ready.messages[0].term = 9;
         test_step
     }
 
-    fn votes_for(to: u64) -> TestStep {
+    /// The peer n1, whose last entry is of term 3, grants its vote in term 9.
+    fn votes_for(candidate: u64) -> TestStep {
         let voter = follower(1, &[entry(2, 3, "a")], 1);
-        let mut test_step = TestStep::sent(voter, to, Message::VoteReply { granted: true });
+        let mut test_step = TestStep::sent(voter, candidate, Message::VoteReply { granted: true });
         test_step.ready.messages[0].term = 9;
         test_step
     }
 
     #[test]
-    fn a_vote_for_an_equally_complete_log_is_accepted() {
+    fn a_vote_for_an_equally_up_to_date_log_is_accepted() {
         let mut checker = UpToDate::default();
         assert_eq!(checker.on_step(&vote_request(2, 3).step()), Ok(()));
         assert_eq!(checker.on_step(&votes_for(2).step()), Ok(()));
     }
 
     #[test]
-    fn a_vote_for_a_less_complete_log_or_without_a_request_is_refused() {
+    fn a_vote_for_an_older_log_or_without_a_request_is_refused() {
         let mut checker = UpToDate::default();
         assert_eq!(checker.on_step(&vote_request(2, 2).step()), Ok(()));
-        let shorter_log = checker.on_step(&votes_for(2).step());
-        assert!(violation_text(shorter_log).contains("n1 has (3, 2) and votes for n2"));
-        let unasked = checker.on_step(&votes_for(3).step());
-        assert!(violation_text(unasked).contains("votes for n3, which has None"));
+        let older_log = checker.on_step(&votes_for(2).step());
+        assert!(violation_text(older_log).contains("n1 has (3, 2) and votes for n2"));
+        let without_request = checker.on_step(&votes_for(3).step());
+        assert!(violation_text(without_request).contains("votes for n3, which has None"));
     }
 }

@@ -1,4 +1,5 @@
-//! A peer id gives at most one vote per term, and is never used again after its process has died.
+//! A peer gives at most one vote per term. Its id is never used again after its process has died. The checker detects a
+//! reused id by a term that decreases.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,9 @@ use super::{Step, Verdict, ensure};
 /// Every vote so far.
 #[derive(Debug, Default)]
 pub struct Votes {
-    given: BTreeMap<(PeerId, Term), PeerId>,
+    /// The candidate that got the vote, by voter and term.
+    votes: BTreeMap<(PeerId, Term), PeerId>,
+    /// The last term of each peer.
     terms: BTreeMap<PeerId, Term>,
 }
 
@@ -17,11 +20,11 @@ impl Votes {
     /// Checks the votes that a peer gave in a step, to other peers and to itself.
     pub fn on_step(&mut self, step: &Step<'_>) -> Verdict {
         let term = step.raft.term();
-        let known = self.terms.entry(step.peer).or_default();
-        ensure(*known <= term, || {
-            format!("n{} was in term {known} and is in {term}", step.peer.0)
+        let last_term = self.terms.entry(step.peer).or_default();
+        ensure(*last_term <= term, || {
+            format!("n{} was in term {last_term} and is in {term}", step.peer.0)
         })?;
-        *known = term;
+        *last_term = term;
         if matches!(step.raft.role(), Role::Candidate | Role::Leader) {
             self.record_vote(step.peer, term, step.peer)?;
         }
@@ -34,10 +37,10 @@ impl Votes {
     }
 
     fn record_vote(&mut self, voter: PeerId, term: Term, to: PeerId) -> Verdict {
-        let given = *self.given.entry((voter, term)).or_insert(to);
-        ensure(given == to, || {
-            let (voter, given, to) = (voter.0, given.0, to.0);
-            format!("n{voter} voted for n{given} and n{to} in term {term}")
+        let first_vote = *self.votes.entry((voter, term)).or_insert(to);
+        ensure(first_vote == to, || {
+            let (voter, first_vote, to) = (voter.0, first_vote.0, to.0);
+            format!("n{voter} voted for n{first_vote} and n{to} in term {term}")
         })
     }
 }
@@ -53,12 +56,12 @@ mod tests {
     fn repeating_the_same_vote_in_a_term_is_accepted() {
         let mut checker = Votes::default();
         for _ in 0..2 {
-            let voted = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED);
-            assert_eq!(checker.on_step(&voted.step()), Ok(()));
+            let voting_step = TestStep::sent(new_voter(1, &[1, 2, 3]), 2, VOTE_GRANTED);
+            assert_eq!(checker.on_step(&voting_step.step()), Ok(()));
         }
-        let next_term = follower(1, &[entry(2, 2, "a")], 1);
+        let voter_in_next_term = follower(1, &[entry(2, 2, "a")], 1);
         assert_eq!(
-            checker.on_step(&TestStep::sent(next_term, 3, VOTE_GRANTED).step()),
+            checker.on_step(&TestStep::sent(voter_in_next_term, 3, VOTE_GRANTED).step()),
             Ok(())
         );
     }
@@ -74,15 +77,15 @@ mod tests {
         assert!(violation_text(twice).contains("voted for n2 and n3 in term 1"));
         // A leader has voted for itself.
         let mut checker = Votes::default();
-        let other = checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
-        assert!(violation_text(other).contains("voted for n1 and n3 in term 2"));
+        let vote_of_leader = checker.on_step(&TestStep::sent(leader(1, &[1, 2, 3]), 3, VOTE_GRANTED).step());
+        assert!(violation_text(vote_of_leader).contains("voted for n1 and n3 in term 2"));
     }
 
     #[test]
     fn an_id_whose_term_goes_back_is_refused() {
         let mut checker = Votes::default();
-        let known = checker.on_step(&TestStep::of(leader(1, &[1, 2, 3])).step());
-        assert_eq!(known, Ok(()));
+        let before_restart = checker.on_step(&TestStep::of(leader(1, &[1, 2, 3])).step());
+        assert_eq!(before_restart, Ok(()));
         let restarted = checker.on_step(&TestStep::of(new_voter(1, &[1, 2, 3])).step());
         assert!(violation_text(restarted).contains("was in term 2 and is in 1"));
     }

@@ -8,17 +8,18 @@ use kagero::store::{Compacted, Event, HistoryBounds, Revision};
 use super::ensure;
 use super::model::{Change, Row};
 use super::state_machine::{HISTORY_BOUNDS, event_equals_change};
-use crate::core::peer::Machine;
+use crate::core::peer::StateMachine;
 
 /// Size of an event without its key and previous value: the `Event` struct and the headers of three allocations.
 /// `store/history.rs` has the same constant. This copy lets the checker detect a store that counts more bytes and
 /// therefore drops events too early.
-const EVENT_COST_BYTES: usize = size_of::<Event>() + 3 * 32;
+const EVENT_OVERHEAD_BYTES: usize = size_of::<Event>() + 3 * 32;
 
-/// Checks a watch that asks a peer for the changes after revision `after`. Returns true if the peer still had them all.
+/// Checks a watch that asks a peer for the changes after revision `after`. Returns true if the peer served the watch,
+/// and false if it correctly answered that the changes are compacted.
 pub fn check(
     peer: PeerId,
-    machine: &Machine,
+    machine: &StateMachine,
     changes: &[Change],
     (after, prefix): (Revision, &str),
 ) -> Result<bool, String> {
@@ -27,7 +28,7 @@ pub fn check(
     match store.history(after, prefix) {
         Ok(events) => {
             let is_selected = |change: &&Change| {
-                change.0 > after && change.0 <= newest && change.1.starts_with(prefix)
+                (after + 1..=newest).contains(&change.revision) && change.key.starts_with(prefix)
             };
             let expected: Vec<&Change> = changes.iter().filter(is_selected).collect();
             let is_same = events.len() == expected.len()
@@ -44,12 +45,12 @@ pub fn check(
             Ok(true)
         }
         Err(Compacted { oldest }) => {
-            let applied = changes.iter().take_while(|change| change.0 <= newest);
-            let applied: Vec<&Change> = applied.collect();
-            let expected_floor = expected_floor(&applied, machine.history_start, HISTORY_BOUNDS);
-            ensure(oldest == expected_floor && after < expected_floor, || {
+            let applied_changes = changes.iter().take_while(|change| change.revision <= newest);
+            let applied_changes: Vec<&Change> = applied_changes.collect();
+            let expected_oldest = expected_oldest(&applied_changes, machine.history_start, HISTORY_BOUNDS);
+            ensure(oldest == expected_oldest && after < expected_oldest, || {
                 format!(
-                    "n{}'s history says it begins at {oldest}, asked {after}; within its bounds it is {expected_floor}",
+                    "n{}'s history says it begins at {oldest}, asked {after}; within its bounds it is {expected_oldest}",
                     peer.0
                 )
             })?;
@@ -63,22 +64,22 @@ pub fn check(
 
 /// The revision after which a history must still have every change. The history began at `history_start`. It keeps the
 /// newest whole transactions, as many as its bounds allow.
-fn expected_floor(changes: &[&Change], history_start: Revision, bounds: HistoryBounds) -> Revision {
+fn expected_oldest(changes: &[&Change], history_start: Revision, bounds: HistoryBounds) -> Revision {
     let (mut events, mut bytes) = (0, 0);
-    let transactions = changes.chunk_by(|one, next| one.0 == next.0).rev();
-    for transaction in transactions.take_while(|changes| changes[0].0 > history_start) {
+    let transactions = changes.chunk_by(|one, next| one.revision == next.revision).rev();
+    for transaction in transactions.take_while(|changes| changes[0].revision > history_start) {
         events += transaction.len();
-        bytes += transaction.iter().map(|change| cost(change)).sum::<usize>();
+        bytes += transaction.iter().map(|change| size_in_bytes(change)).sum::<usize>();
         if events > bounds.events_max || bytes > bounds.bytes_max {
-            return transaction[0].0;
+            return transaction[0].revision;
         }
     }
     history_start
 }
 
-fn cost((_, key, previous, _): &Change) -> usize {
-    let value = |row: &Row| row.3.len();
-    EVENT_COST_BYTES + key.len() + previous.as_ref().map_or(0, value)
+fn size_in_bytes(change: &Change) -> usize {
+    let value_bytes = |row: &Row| row.value.len();
+    EVENT_OVERHEAD_BYTES + change.key.len() + change.previous.as_ref().map_or(0, value_bytes)
 }
 
 #[cfg(test)]
@@ -91,8 +92,17 @@ mod tests {
 
     const PEER: PeerId = PeerId(1);
 
-    /// A store with these bounds, in which a key was written `times` times, and the changes.
-    fn machine_with_writes(times: u64, bounds: HistoryBounds) -> (Machine, Vec<Change>) {
+    fn change_without_rows(revision: Revision, key: &str) -> Change {
+        Change {
+            revision,
+            key: key.to_owned(),
+            previous: None,
+            current: None,
+        }
+    }
+
+    /// Writes one key `times` times into a store with these bounds. Returns the state machine and the model's changes.
+    fn machine_with_writes(times: u64, bounds: HistoryBounds) -> (StateMachine, Vec<Change>) {
         let mut store = Store::new().with_history(bounds);
         let (mut model, mut changes) = (Model::default(), Vec::new());
         for sequence in 1..=times {
@@ -114,7 +124,7 @@ mod tests {
             store.apply(&command);
             changes.extend(model.apply(&command).1);
         }
-        let machine = Machine {
+        let machine = StateMachine {
             store,
             applied: times + 1,
             history_start: 0,
@@ -131,18 +141,18 @@ mod tests {
     }
 
     #[test]
-    fn a_change_left_out_or_invented_is_refused() {
+    fn an_extra_or_a_missing_change_is_refused() {
         let (machine, mut changes) = machine_with_writes(4, HISTORY_BOUNDS);
-        let gone = changes.remove(1);
+        let removed_change = changes.remove(1);
         assert!(check(PEER, &machine, &changes, (0, "")).is_err());
-        changes.insert(1, gone);
-        changes.push((4, "b".into(), None, None));
+        changes.insert(1, removed_change);
+        changes.push(change_without_rows(4, "b"));
         assert!(check(PEER, &machine, &changes, (0, "")).is_err());
     }
 
     #[test]
     fn an_unjustified_error_is_refused() {
-        // The bounds allow ten events of about 250 bytes each; this history keeps eight.
+        // `HISTORY_BOUNDS` allow all ten events, of about 250 bytes each. This history keeps only eight.
         let bounds = HistoryBounds {
             events_max: 8,
             ..HISTORY_BOUNDS
@@ -158,10 +168,10 @@ mod tests {
 
     #[test]
     fn a_restored_history_may_begin_at_its_snapshot() {
-        let (before, changes) = machine_with_writes(3, HISTORY_BOUNDS);
-        let snapshot = before.store.snapshot().encode();
+        let (original, changes) = machine_with_writes(3, HISTORY_BOUNDS);
+        let snapshot = original.store.snapshot().encode();
         let store = Store::restore(&snapshot).expect("the test encoded these bytes");
-        let mut machine = Machine {
+        let mut machine = StateMachine {
             store: store.with_history(HISTORY_BOUNDS),
             applied: 4,
             history_start: 3,
@@ -174,17 +184,17 @@ mod tests {
 
     #[test]
     fn only_whole_transactions_are_dropped() {
-        let change = |revision: Revision| (revision, "a".to_owned(), None, None);
+        let change = |revision: Revision| change_without_rows(revision, "a");
         let changes = [change(1), change(2), change(2), change(3)];
         let changes: Vec<&Change> = changes.iter().collect();
         let bounds_with = |events_max| HistoryBounds {
             events_max,
             bytes_max: usize::MAX,
         };
-        assert_eq!(expected_floor(&changes, 0, bounds_with(4)), 0);
-        assert_eq!(expected_floor(&changes, 0, bounds_with(3)), 1);
-        assert_eq!(expected_floor(&changes, 0, bounds_with(2)), 2);
-        assert_eq!(expected_floor(&changes, 0, bounds_with(1)), 2);
-        assert_eq!(expected_floor(&changes, 2, bounds_with(4)), 2);
+        assert_eq!(expected_oldest(&changes, 0, bounds_with(4)), 0);
+        assert_eq!(expected_oldest(&changes, 0, bounds_with(3)), 1);
+        assert_eq!(expected_oldest(&changes, 0, bounds_with(2)), 2);
+        assert_eq!(expected_oldest(&changes, 0, bounds_with(1)), 2);
+        assert_eq!(expected_oldest(&changes, 2, bounds_with(4)), 2);
     }
 }

@@ -6,59 +6,60 @@ use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
 
 use super::steps::{PODS, is_running, leader, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::{DriverAction, World};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
-/// Time from the change to the loss of the leader: before or after the change was pushed.
+/// Time from the change to the loss of the leader. The leader may be lost before or after it has pushed the change.
 const LOSS_DELAY_MS: (u64, u64) = (0, 300);
+/// How long the leader's machine stays away.
 const AWAY_MS: (u64, u64) = (100, 20_000);
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     let api = world.client(&first_leader);
-    let followers = world.others(&first_leader);
+    let followers = world.other_machines(&first_leader);
     let pod_node = &followers[usize::from(world.random_range(0..=1) == 1)];
     create_objects(&api, pod_node).await?;
-    until(
+    wait_until(
         &world,
-        "the pod running with what it refers to",
+        "the pod running with its files and variables",
         async || {
             let pod = api.get(&format!("{PODS}/reader")).await.ok()?;
-            let has_files = file(&world, pod_node, "colour")? == "red"
-                && file(&world, pod_node, "key")? == "hidden";
-            let environment = world
+            let has_files = read_volume_file(&world, pod_node, "colour")? == "red"
+                && read_volume_file(&world, pod_node, "key")? == "hidden";
+            let environments = world
                 .machine(pod_node)
                 .with(|contents| contents.environments.clone());
             let has_colour = |environment: &Vec<(String, String)>| {
                 let colour = ("COLOUR".to_owned(), "red".to_owned());
                 environment.contains(&colour)
             };
-            (is_running(&pod) && has_files && environment.values().any(has_colour)).then_some(())
+            (is_running(&pod) && has_files && environments.values().any(has_colour)).then_some(())
         },
     )
     .await;
-    let containers = world.machine(pod_node).running_containers();
+    let containers_before = world.machine(pod_node).running_containers();
 
     set_colour(&api, "green").await?;
-    until(&world, "the change in the pod", async || {
-        (file(&world, pod_node, "colour")? == "green").then_some(())
+    wait_until(&world, "the change in the pod", async || {
+        (read_volume_file(&world, pod_node, "colour")? == "green").then_some(())
     })
     .await;
 
     set_colour(&api, "blue").await?;
     world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
-    world.inflict(DriverAction::LoseMachine(first_leader.clone()));
-    until(&world, "the last change in the pod", async || {
+    world.ask_driver(DriverAction::LoseMachine(first_leader.clone()));
+    wait_until(&world, "the last change in the pod", async || {
         leader(&world).filter(|leader| *leader != first_leader)?;
-        (file(&world, pod_node, "colour")? == "blue").then_some(())
+        (read_volume_file(&world, pod_node, "colour")? == "blue").then_some(())
     })
     .await;
     world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
-    world.inflict(DriverAction::ReturnMachine(first_leader));
-    if world.machine(pod_node).running_containers() != containers {
-        return Err("the pod did not go on running".into());
+    world.ask_driver(DriverAction::ReturnMachine(first_leader));
+    if world.machine(pod_node).running_containers() != containers_before {
+        return Err("the pod's containers did not keep running".into());
     }
     Ok(())
 }
@@ -107,18 +108,18 @@ async fn set_colour(api: &Client, colour: &str) -> Result<Value, Box<dyn std::er
 }
 
 /// The content of a file in a volume, on a machine where only one pod has volumes.
-fn file(world: &World, machine: &str, path: &str) -> Option<String> {
+fn read_volume_file(world: &World, machine: &str, path: &str) -> Option<String> {
     let volumes = world
         .machine(machine)
         .with(|contents| contents.volumes.clone());
-    let files = |content: VolumeContent| match content {
+    let files_of = |content: VolumeContent| match content {
         VolumeContent::Files(files) => files,
         _ => Vec::new(),
     };
-    let all = volumes.into_values().flatten();
+    let all_volumes = volumes.into_values().flatten();
     let has_path = |file: &File| file.path == path;
-    let file = all
-        .flat_map(|volume| files(volume.content))
+    let file = all_volumes
+        .flat_map(|volume| files_of(volume.content))
         .find(has_path)?;
     String::from_utf8(file.content.to_vec()).ok()
 }

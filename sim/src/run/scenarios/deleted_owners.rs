@@ -1,23 +1,23 @@
-//! Two Deployments are deleted during a minute of all kinds of faults, one in the background and one in the foreground,
-//! each shortly after a rollout has begun. At the end their ReplicaSets, pods and containers must be gone. A third
-//! Deployment stays: it must keep its ReplicaSet, and all its pods must run.
+//! Two Deployments are deleted during a storm (a minute of random faults), one with the propagation policy `Background`
+//! and one with `Foreground`. Each is deleted shortly after its rollout has begun. At the end their ReplicaSets, pods
+//! and containers must be gone. A third Deployment stays: it must keep its ReplicaSet, and all its pods must run.
 
 use kagero::cli::client::{Client, Patch};
 use serde_json::{Value, json};
 
 use super::steps::{
-    DEPLOYMENTS, PODS, REPLICA_SETS, all_running, deployment, items, leader, wait_for_cluster,
+    DEPLOYMENTS, PODS, REPLICA_SETS, all_running, deployment, list_items, leader, wait_for_cluster,
 };
-use super::until;
-use crate::clients::random_machine;
+use super::wait_until;
+use crate::clients::random_client;
 use crate::run::settle::wait_until_complete;
-use crate::world::{Storm, World};
+use crate::world::{StormPhase, World};
 
 /// The number of pods of each Deployment.
 const REPLICAS: usize = 4;
 /// The Deployment that stays.
-const KEPT: &str = "kept";
-/// Time from the start of the faults to a rollout. The last fault begins about a minute after their start.
+const KEPT_DEPLOYMENT: &str = "kept";
+/// Time from the start of the faults to a rollout. New faults keep beginning for about a minute.
 const ROLLOUT_DELAY_MS: (u64, u64) = (1_000, 45_000);
 /// Time from the start of a rollout to the deletion.
 const DELETION_DELAY_MS: (u64, u64) = (0, 3_000);
@@ -38,13 +38,13 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    world.change_workload();
+    world.allow_container_stops_everywhere();
     let api = world.client(&first_leader);
-    let names = [KEPT, "background", "foreground"];
+    let names = [KEPT_DEPLOYMENT, "background", "foreground"];
     for name in names {
         api.post(DEPLOYMENTS, &named_deployment(name)).await?;
     }
-    let before = until(&world, "all pods running", async || {
+    let replica_sets_before = wait_until(&world, "all pods running", async || {
         all_running(&world, &api, names.len() * REPLICAS).await?;
         kept_replica_sets(&api).await
     })
@@ -52,43 +52,44 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 
     world.start_faults();
     tokio::join!(
-        roll_and_delete(&world, "Background", DELETED_IN_BACKGROUND),
-        roll_and_delete(&world, "Foreground", DELETED_IN_FOREGROUND)
+        start_rollout_and_delete(&world, "Background", DELETED_IN_BACKGROUND),
+        start_rollout_and_delete(&world, "Foreground", DELETED_IN_FOREGROUND)
     );
-    until(&world, "the storm's end", async || {
-        (world.storm() == Storm::Over).then_some(())
+    wait_until(&world, "the storm's end", async || {
+        (world.storm() == StormPhase::Over).then_some(())
     })
     .await;
     wait_until_complete(&world).await;
-    let after = until(&world, "only the kept Deployment", async || {
+    let replica_sets_after = wait_until(&world, "only the kept Deployment", async || {
         let api = world.client(&leader(&world)?);
         let remaining = leftovers(&api).await?;
         if !remaining.is_empty() {
-            world.wait_for(&format!("the removal of {}", remaining.join(" ")));
+            world.set_waiting_for(&format!("the removal of {}", remaining.join(" ")));
             return None;
         }
-        world.wait_for("the kept pods running, and no other containers");
+        world.set_waiting_for("the kept pods running, and no other containers");
         all_running(&world, &api, REPLICAS).await?;
         kept_replica_sets(&api).await
     })
     .await;
-    if after != before {
-        return Err(format!("the kept ReplicaSets were {before:?}, and are {after:?}").into());
+    if replica_sets_after != replica_sets_before {
+        return Err(format!("the kept ReplicaSets were {replica_sets_before:?}, and are {replica_sets_after:?}").into());
     }
     Ok(())
 }
 
-/// Begins a rollout of the Deployment that is named after this propagation policy, and then deletes it. The rollout
-/// gives it a second ReplicaSet, and makes its controllers create pods while it is deleted.
-async fn roll_and_delete(world: &World, policy: &str, counter: &str) {
+/// Begins a rollout of the Deployment that is named after this propagation policy, and then deletes the Deployment.
+/// Because of the rollout, the Deployment has a second ReplicaSet, and controllers create pods during the deletion.
+/// Increments the coverage counter `counter` if the deletion happens during the storm.
+async fn start_rollout_and_delete(world: &World, policy: &str, counter: &str) {
     let path = format!("{DEPLOYMENTS}/{}", policy.to_lowercase());
     let containers = json!([{ "name": "web", "image": "kagero.dev/web:2" }]);
     let rollout = json!({ "spec": { "template": { "spec": { "containers": containers } } } });
     world
         .sleep_random(ROLLOUT_DELAY_MS.0..=ROLLOUT_DELAY_MS.1)
         .await;
-    until(world, &format!("a rollout of {path}"), async || {
-        let (api, _) = random_machine(world);
+    wait_until(world, &format!("a rollout of {path}"), async || {
+        let (api, _) = random_client(world);
         api.patch(&path, Patch::Strategic, &rollout).await.ok()
     })
     .await;
@@ -96,8 +97,8 @@ async fn roll_and_delete(world: &World, policy: &str, counter: &str) {
         .sleep_random(DELETION_DELAY_MS.0..=DELETION_DELAY_MS.1)
         .await;
     let deletion = format!("{path}?propagationPolicy={policy}");
-    until(world, &format!("the deletion of {path}"), async || {
-        let (api, _) = random_machine(world);
+    wait_until(world, &format!("the deletion of {path}"), async || {
+        let (api, _) = random_client(world);
         match api.delete(&deletion).await {
             Ok(_) => Some(()),
             // If an earlier response was lost, the Deployment is already gone.
@@ -105,14 +106,14 @@ async fn roll_and_delete(world: &World, policy: &str, counter: &str) {
         }
     })
     .await;
-    world.count(counter, u64::from(world.storm() == Storm::Active));
+    world.count(counter, u64::from(world.storm() == StormPhase::Active));
 }
 
 /// The names of the Deployments, ReplicaSets and pods that do not belong to the kept Deployment.
 async fn leftovers(api: &Client) -> Option<Vec<String>> {
     let mut names = Vec::new();
     for path in [DEPLOYMENTS, REPLICA_SETS, PODS] {
-        let objects = items(api, path).await.ok()?;
+        let objects = list_items(api, path).await.ok()?;
         let others = objects.iter().filter(|object| !is_kept(object));
         names.extend(others.map(|object| object["metadata"]["name"].to_string()));
     }
@@ -121,15 +122,16 @@ async fn leftovers(api: &Client) -> Option<Vec<String>> {
 
 /// The UIDs of the kept Deployment's ReplicaSets.
 async fn kept_replica_sets(api: &Client) -> Option<Vec<String>> {
-    let sets = items(api, REPLICA_SETS).await.ok()?;
-    let kept = sets.iter().filter(|set| is_kept(set));
-    Some(kept.map(|set| set["metadata"]["uid"].to_string()).collect())
+    let replica_sets = list_items(api, REPLICA_SETS).await.ok()?;
+    let kept_sets = replica_sets.iter().filter(|set| is_kept(set));
+    Some(kept_sets.map(|set| set["metadata"]["uid"].to_string()).collect())
 }
 
-/// Whether this is the kept Deployment or one of its dependents, whose names begin with its name.
+/// Whether `object` is the kept Deployment or one of its dependents. A dependent's name begins with the Deployment's
+/// name.
 fn is_kept(object: &Value) -> bool {
     let name = object["metadata"]["name"].as_str();
-    name.is_some_and(|name| name.starts_with(KEPT))
+    name.is_some_and(|name| name.starts_with(KEPT_DEPLOYMENT))
 }
 
 fn named_deployment(name: &str) -> Value {

@@ -1,7 +1,7 @@
 //! All processes die at the same moment and start again. In some runs their machines are lost too. The new processes
 //! must restore the same cluster, in a later epoch, from the newest undamaged snapshot.
 //!
-//! The product describes the restore in a "restore record", which names the snapshot and its revision. Only writes
+//! The cluster describes the restore in a "restore record", which names the snapshot and its revision. Only writes
 //! after that revision may be lost. An object that was deleted before the snapshot must stay deleted. The pods must run
 //! again, and containers that survived must keep running. The checks that all scenarios share apply too.
 
@@ -13,31 +13,37 @@ use kagero::actors::leader::manifests::Manifest;
 use kagero::store::Revision;
 use serde_json::{Value, json};
 
-use super::steps::{all_running, deploy, items, leader, wait_for_cluster};
-use super::until;
+use super::steps::{all_running, deploy, list_items, leader, wait_for_cluster};
+use super::wait_until;
 use crate::clients::CONFIG_MAPS;
-use crate::world::edges::START_SECONDS;
+use crate::world::edges::START_UNIX_SECONDS;
 use crate::world::{DriverAction, Plan, World};
 
+const RESTORED: &str = "restore: of a snapshot";
+const RESTORED_OLDER_SNAPSHOT: &str = "restore: of an older one, the newest being damaged";
+const RESTORED_ON_NEW_MACHINES: &str = "restore: with new machines";
+const RESTORED_WITH_CONTAINERS: &str = "restore: with living containers";
+
+/// Coverage counters that must not be zero after a batch of runs.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
-    "restore: of a snapshot",
-    "restore: of an older one, the newest being damaged",
-    "restore: with new machines",
-    "restore: with living containers",
+    RESTORED,
+    RESTORED_OLDER_SNAPSHOT,
+    RESTORED_ON_NEW_MACHINES,
+    RESTORED_WITH_CONTAINERS,
     "fault: lose",
     "fault: restart",
     "cluster: epoch begun",
 ];
 
 const MACHINES: usize = 5;
-const PODS: usize = 6;
+const POD_COUNT: usize = 6;
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(10);
-/// Extra age that a snapshot may have: a failed save is repeated after 1, 2 and 4 s, and each of its steps takes 0.2 s
-/// at most.
+/// How much older than `SNAPSHOT_INTERVAL` a snapshot may be. A failed save is repeated after 1, 2 and 4 s, and each
+/// step of a save takes at most 0.2 s.
 const SNAPSHOT_AGE_SLACK: Duration = Duration::from_secs(10);
-/// Maximum time of a restore. Seed nodes wait up to 30 s for each other, and until nodes with a replica have been gone
-/// long enough. An attempt makes about ten requests, and one request in twenty-five fails. A failed attempt is repeated
-/// after some seconds, perhaps several times.
+/// Maximum time of a restore. The seed nodes wait up to 30 s for each other. They also wait until the nodes that had a
+/// replica have been gone long enough. An attempt to restore sends about ten requests to the object store, and one
+/// request in twenty-five fails. A failed attempt is repeated after some seconds, perhaps several times.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The first revision of epoch 1; all revisions of epoch 0 are lower.
 const EPOCH_1_START: Revision = 1 << 40;
@@ -56,23 +62,23 @@ pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         snapshot_interval: Some(SNAPSHOT_INTERVAL),
         manifests: vec![manifest.expect("a ConfigMap is served")],
-        ..Plan::of(seed, MACHINES)
+        ..Plan::new(seed, MACHINES)
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first_leader), PODS).await?;
-    let deployed = world.cluster_views()[&first_leader].view.revision();
-    until(&world, "the running pods are kept", async || {
-        (newest_snapshot(&world)?.1.revision >= deployed).then_some(())
+    deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
+    let deployed_revision = world.cluster_views()[&first_leader].view.revision();
+    wait_until(&world, "a snapshot with the running pods", async || {
+        (newest_snapshot(&world)?.1.revision >= deployed_revision).then_some(())
     })
     .await;
     let damages_snapshot = world.random_range(0..=2) == 0;
     if damages_snapshot {
         // Wait for a second snapshot that contains the pods, because the newest one will be damaged.
         let (_, older) = newest_snapshot(&world).expect("a snapshot was just seen");
-        until(&world, "a later snapshot", async || {
+        wait_until(&world, "a later snapshot", async || {
             (newest_snapshot(&world)?.1.revision > older.revision).then_some(())
         })
         .await;
@@ -80,64 +86,64 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     world.sleep_random(0..=15_000).await;
     let containers = world.running_containers();
     let lost_at = world.elapsed();
-    let with_machines = world.random_range(0..=1) == 1;
-    world.measure_disaster();
-    kill_all_processes(&world, with_machines);
-    // Wait until all processes are dead; no cluster can form so soon.
+    let loses_machines = world.random_range(0..=1) == 1;
+    world.record_disaster();
+    kill_all_processes(&world, loses_machines);
+    // Wait until the driver has killed all processes. The wait is too short for a new cluster to form.
     tokio::time::sleep(INJECTION_DELAY).await;
     let snapshots = snapshot_headers(&world);
-    let damaged = newest_snapshot(&world).filter(|_| damages_snapshot);
-    if let Some((name, _)) = &damaged {
+    let damaged_snapshot = newest_snapshot(&world).filter(|_| damages_snapshot);
+    if let Some((name, _)) = &damaged_snapshot {
         world.bucket().damage(name);
     }
-    let began = bring_back(&world, with_machines).await;
+    let all_back_at = return_lost_machines(&world, loses_machines).await;
     let record = wait_for_restore(&world).await;
     let served_at = world.elapsed();
     let revision = record["revision"]
         .as_u64()
         .ok_or("the restore record has no revision")?;
-    let excused = world.acknowledged().excuse(revision, EPOCH_1_START);
-    let age = age_at(&record, &snapshots, lost_at)?;
-    world.note(&format!(
-        "recovery point {} ms, {excused} acknowledged writes; recovery time {} ms",
+    let writes_after_snapshot = world.acknowledged().allow_loss_between(revision, EPOCH_1_START);
+    let age = snapshot_age(&record, &snapshots, lost_at)?;
+    world.trace_line(&format!(
+        "recovery point {} ms, {writes_after_snapshot} acknowledged writes; recovery time {} ms",
         age.as_millis(),
-        served_at.saturating_sub(began).as_millis()
+        served_at.saturating_sub(all_back_at).as_millis()
     ));
-    check_restore_record(&record, age, damaged.as_ref())?;
-    let leader = until(&world, "one leader", async || leader(&world)).await;
+    check_restore_record(&record, age, damaged_snapshot.as_ref())?;
+    let leader = wait_until(&world, "one leader", async || leader(&world)).await;
     let api = world.client(&leader).with_deadline(Duration::from_secs(10));
-    until(&world, "all pods running again", async || {
-        all_running(&world, &api, PODS).await
+    wait_until(&world, "all pods running again", async || {
+        all_running(&world, &api, POD_COUNT).await
     })
     .await;
-    until(&world, "the manifests are there", async || {
+    wait_until(&world, "the manifest's ConfigMap", async || {
         let path = format!("{CONFIG_MAPS}/from-manifests");
         api.get(&path).await.ok()
     })
     .await;
-    check_unchanged_objects(&world, &items(&api, CONFIG_MAPS).await?, revision)?;
-    if !with_machines && world.running_containers() != containers {
+    check_unchanged_objects(&world, &list_items(&api, CONFIG_MAPS).await?, revision)?;
+    if !loses_machines && world.running_containers() != containers {
         return Err("the surviving containers changed".into());
     }
-    count_coverage(&world, with_machines, damages_snapshot);
+    count_coverage(&world, loses_machines, damages_snapshot);
     Ok(())
 }
 
-fn count_coverage(world: &World, with_machines: bool, damages_snapshot: bool) {
-    world.count(REQUIRED_COVERAGE[0], 1);
-    world.count(REQUIRED_COVERAGE[1], u64::from(damages_snapshot));
-    world.count(REQUIRED_COVERAGE[2], u64::from(with_machines));
-    world.count(REQUIRED_COVERAGE[3], u64::from(!with_machines));
+fn count_coverage(world: &World, loses_machines: bool, damages_snapshot: bool) {
+    world.count(RESTORED, 1);
+    world.count(RESTORED_OLDER_SNAPSHOT, u64::from(damages_snapshot));
+    world.count(RESTORED_ON_NEW_MACHINES, u64::from(loses_machines));
+    world.count(RESTORED_WITH_CONTAINERS, u64::from(!loses_machines));
 }
 
 /// Headers of all readable snapshots, by name.
 fn snapshot_headers(world: &World) -> BTreeMap<String, Header> {
     let names = world.bucket().names("snapshots/");
-    let read = |name: String| {
+    let read_header = |name: String| {
         let (header, _) = decode(&world.bucket().content(&name)?).ok()?;
         Some((name, header))
     };
-    names.into_iter().filter_map(read).collect()
+    names.into_iter().filter_map(read_header).collect()
 }
 
 /// The newest snapshot: its name and header.
@@ -146,10 +152,10 @@ pub(super) fn newest_snapshot(world: &World) -> Option<(String, Header)> {
     snapshots.max_by_key(|(_, header)| header.name())
 }
 
-fn kill_all_processes(world: &World, with_machines: bool) {
+fn kill_all_processes(world: &World, loses_machines: bool) {
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
     for name in machines {
-        world.inflict(if with_machines {
+        world.ask_driver(if loses_machines {
             DriverAction::LoseMachine(name)
         } else {
             DriverAction::RestartProcess(name)
@@ -158,25 +164,26 @@ fn kill_all_processes(world: &World, with_machines: bool) {
 }
 
 /// Brings all lost machines back in random order. Returns the time at which all machines were back.
-async fn bring_back(world: &World, with_machines: bool) -> Duration {
-    if with_machines {
+async fn return_lost_machines(world: &World, loses_machines: bool) -> Duration {
+    if loses_machines {
         world.sleep_random(1_000..=20_000).await;
         let mut machines: Vec<String> = world.machines().map(str::to_owned).collect();
         while !machines.is_empty() {
-            let at = world.random_range(0..=machines.len() as u64 - 1);
-            let at = usize::try_from(at).expect("a small index fits into usize");
-            world.inflict(DriverAction::ReturnMachine(machines.swap_remove(at)));
+            let index = world.random_range(0..=machines.len() as u64 - 1);
+            let index = usize::try_from(index).expect("a small index fits into usize");
+            world.ask_driver(DriverAction::ReturnMachine(machines.swap_remove(index)));
             world.sleep_random(0..=2_000).await;
         }
     }
-    world.measure_recovery();
+    world.start_measuring_recovery();
     world.elapsed()
 }
 
-/// Waits until the new epoch serves, at most [`RESTORE_TIMEOUT`], and returns its restore record.
+/// Waits until the restored cluster serves requests, and returns its restore record. Reports a violation if that takes
+/// longer than [`RESTORE_TIMEOUT`].
 pub(super) async fn wait_for_restore(world: &World) -> Value {
-    let began = world.elapsed();
-    let record = until(world, "the restored cluster", async || {
+    let started_at = world.elapsed();
+    let record = wait_until(world, "the restored cluster", async || {
         let leader = leader(world)?;
         // The epoch is usually 1. It is higher if the object store saved a claim but reported an error.
         if world.cluster_views()[&leader].soft_state.cluster.epoch == 0 {
@@ -186,29 +193,29 @@ pub(super) async fn wait_for_restore(world: &World) -> Value {
         status.get("restore").cloned()
     })
     .await;
-    world.note_can_serve();
-    let took = world.elapsed().saturating_sub(began);
+    world.record_able_to_serve();
+    let took = world.elapsed().saturating_sub(started_at);
     if took > RESTORE_TIMEOUT {
-        world.report_broken(format!(
+        world.report_violation(format!(
             "a restore took {took:?}, more than {RESTORE_TIMEOUT:?}"
         ));
     }
     record
 }
 
-/// How old the restored state was when everything was lost. Machines' clocks show simulated time, so the ages are
+/// How old the restored snapshot was when everything was lost. Machines' clocks show simulated time, so the age is
 /// exact.
-fn age_at(
+fn snapshot_age(
     record: &Value,
     snapshots: &BTreeMap<String, Header>,
     lost_at: Duration,
 ) -> Result<Duration, String> {
     let source = record["source"].as_str().unwrap_or_default();
-    let found = snapshots
+    let snapshot = snapshots
         .iter()
         .find(|(name, _)| source.ends_with(name.as_str()));
-    let (_, header) = found.ok_or_else(|| format!("no such snapshot: {record}"))?;
-    let taken_at_ms = header.time_ms - START_SECONDS * 1_000;
+    let (_, header) = snapshot.ok_or_else(|| format!("no such snapshot: {record}"))?;
+    let taken_at_ms = header.time_ms - START_UNIX_SECONDS * 1_000;
     let taken_at_ms = u64::try_from(taken_at_ms).map_err(|error| error.to_string())?;
     Ok(lost_at.saturating_sub(Duration::from_millis(taken_at_ms)))
 }
@@ -217,12 +224,13 @@ fn age_at(
 fn check_restore_record(
     record: &Value,
     age: Duration,
-    damaged: Option<&(String, Header)>,
+    damaged_snapshot: Option<&(String, Header)>,
 ) -> Result<(), String> {
-    let bound = if damaged.is_some() { 2 } else { 1 } * (SNAPSHOT_INTERVAL + SNAPSHOT_AGE_SLACK);
-    if age > bound {
+    // If the newest snapshot is damaged, the restored snapshot is one interval older.
+    let age_max = if damaged_snapshot.is_some() { 2 } else { 1 } * (SNAPSHOT_INTERVAL + SNAPSHOT_AGE_SLACK);
+    if age > age_max {
         return Err(format!(
-            "the restored state is {age:?} old, and may be {bound:?}: {record}"
+            "the restored state is {age:?} old, more than {age_max:?}: {record}"
         ));
     }
     let skipped = record["skipped"]
@@ -230,7 +238,7 @@ fn check_restore_record(
         .map(Vec::as_slice)
         .unwrap_or_default();
     let is_skipped = |name: &String| skipped.iter().any(|line| line.to_string().contains(name));
-    match damaged {
+    match damaged_snapshot {
         Some((name, _)) if !is_skipped(name) => Err(format!(
             "the record does not name the damaged snapshot {name}: {record}"
         )),
@@ -241,10 +249,11 @@ fn check_restore_record(
     }
 }
 
-/// Checks that every object that did not change since the restore is as it was at the snapshot's revision.
+/// Checks the objects that have not been written since the restore: each must have the version that it had at the
+/// snapshot's `revision`.
 fn check_unchanged_objects(
     world: &World,
-    found: &[Value],
+    objects: &[Value],
     revision: Revision,
 ) -> Result<(), String> {
     let applied_history = world.applied_history();
@@ -253,17 +262,17 @@ fn check_unchanged_objects(
         .iter()
         .any(|(after, _)| *after < revision)
     {
-        world.note("not compared with the snapshot's revision, because of a gap before it");
+        world.trace_line("not compared with the snapshot's revision, because of a gap before it");
         return Ok(());
     }
-    let mut at_snapshot: BTreeMap<&str, Revision> = BTreeMap::new();
+    let mut snapshot_versions: BTreeMap<&str, Revision> = BTreeMap::new();
     for change in applied_history.changes(0, revision) {
         match &change.current {
-            Some(state) => drop(at_snapshot.insert(&change.name, state.revision)),
-            None => drop(at_snapshot.remove(change.name.as_str())),
+            Some(state) => drop(snapshot_versions.insert(&change.name, state.revision)),
+            None => drop(snapshot_versions.remove(change.name.as_str())),
         }
     }
-    for object in found {
+    for object in objects {
         let name = object["metadata"]["name"].as_str().unwrap_or_default();
         let version = object["metadata"]["resourceVersion"]
             .as_str()
@@ -271,10 +280,10 @@ fn check_unchanged_objects(
         let version: Revision = version
             .parse()
             .map_err(|error| format!("{name}: {error}"))?;
-        if version < EPOCH_1_START && at_snapshot.get(name) != Some(&version) {
-            let at_snapshot = at_snapshot.get(name);
+        if version < EPOCH_1_START && snapshot_versions.get(name) != Some(&version) {
+            let expected_version = snapshot_versions.get(name);
             return Err(format!(
-                "{name} of revision {version} is back; at revision {revision} it was {at_snapshot:?}"
+                "{name} of revision {version} is back; at revision {revision} it was {expected_version:?}"
             ));
         }
     }

@@ -1,11 +1,11 @@
-//! A follower's machine vanishes without closing its connections. The leader keeps leading, the pods run on other
-//! machines, and the machine returns.
+//! A follower's machine vanishes without closing its connections. The leader keeps leading, the follower's pods move to
+//! other machines, and the machine returns.
 
 use super::steps::{all_running, deploy, is_running, leader, pods, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::world::{DriverAction, World};
 
-const PODS: usize = 6;
+const POD_COUNT: usize = 6;
 /// How long the machine stays away. After a short absence its pods may still be bound to the machine. After a long
 /// absence the pods have been replaced.
 const AWAY_MS: (u64, u64) = (100, 30_000);
@@ -13,37 +13,37 @@ const AWAY_MS: (u64, u64) = (100, 30_000);
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
     let api = world.client(&first_leader);
-    deploy(&world, &api, PODS).await?;
-    let term = world.cluster_views()[&first_leader].soft_state.term;
-    let followers = world.others(&first_leader);
-    let lost = &followers[usize::from(world.random_range(0..=1) == 1)];
+    deploy(&world, &api, POD_COUNT).await?;
+    let term_before = world.cluster_views()[&first_leader].soft_state.term;
+    let followers = world.other_machines(&first_leader);
+    let lost_machine = &followers[usize::from(world.random_range(0..=1) == 1)];
     let surviving_containers: Vec<Vec<String>> = followers
         .iter()
-        .filter(|name| *name != lost)
+        .filter(|name| *name != lost_machine)
         .chain([&first_leader])
         .map(|name| world.machine(name).running_containers())
         .collect();
 
-    world.inflict(DriverAction::LoseMachine(lost.clone()));
+    world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
     world.sleep_random(AWAY_MS.0..=AWAY_MS.1).await;
-    world.inflict(DriverAction::ReturnMachine(lost.clone()));
-    until(&world, "all pods running again", async || {
-        all_running(&world, &api, PODS).await
+    world.ask_driver(DriverAction::ReturnMachine(lost_machine.clone()));
+    wait_until(&world, "all pods running again", async || {
+        all_running(&world, &api, POD_COUNT).await
     })
     .await;
     if leader(&world).as_ref() != Some(&first_leader)
-        || world.cluster_views()[&first_leader].soft_state.term != term
+        || world.cluster_views()[&first_leader].soft_state.term != term_before
     {
         return Err("the loss of a follower changed the leader".into());
     }
     for containers in surviving_containers {
         let still_runs = |id: &String| {
             let machines = world.machines();
-            let mut machines = machines.filter(|name| name != lost);
+            let mut machines = machines.filter(|name| name != lost_machine);
             machines.any(|name| world.machine(name).running_containers().contains(id))
         };
         if !containers.iter().all(still_runs) {
-            return Err("a follower's loss ended containers elsewhere".into());
+            return Err("the loss of a follower stopped containers on another machine".into());
         }
     }
     let pods = pods(&api).await?;

@@ -1,10 +1,13 @@
 //! Tests disruption budgets, preemption and quotas on machines that are full of pods.
 //!
 //! First, users evict many pods at once through all nodes, and a PodDisruptionBudget must hold. Then pods with a higher
-//! priority are created during a minute of all kinds of faults. The scheduler must preempt other pods for them, and
-//! must stop once all the important pods run. There must never be more pods than a ResourceQuota allows.
+//! priority are created during a storm (a minute of random faults). The scheduler must preempt other pods for these
+//! important pods, and must stop preempting once they all run. There must never be more pods than a ResourceQuota
+//! allows.
 //!
-//! The users also evict pods during the faults. `checkers/budgets.rs` judges all evictions at the end.
+//! The Deployment `many` has the low-priority pods, and the Deployment `few` has the important pods.
+//!
+//! The users also evict pods during the storm. `checkers/budgets.rs` judges all evictions at the end.
 
 use std::time::Duration;
 
@@ -13,31 +16,35 @@ use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::steps::{DEPLOYMENTS, PODS, is_ready, is_running, leader, pods, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::checkers::budgets;
-use crate::clients::random_machine;
+use crate::clients::random_client;
 use crate::run::settle::wait_until_complete;
-use crate::world::faults::draw::{Shape, draw};
-use crate::world::{Plan, Storm, World};
+use crate::world::faults::draw::{ScheduleShape, draw};
+use crate::world::{Plan, StormPhase, World};
 
+/// Minimum and maximum number of machines.
 const MACHINES: (u64, u64) = (3, 6);
 /// A machine has 8 CPUs, so two pods with this request fit on one machine.
 const CPU_REQUEST: &str = "3";
 const PODS_PER_MACHINE: usize = 2;
 /// How many extra pods the quota allows, because replacements start while the old pods are still terminating.
 const SPARE_PODS: usize = 2;
-/// How long the users evict pods. `EVICTION_INTERVAL_MS` is the pause between two attempts.
+/// How long the users evict pods before the storm.
 const EVICTION_PHASE: Duration = Duration::from_secs(20);
+/// The pause between two eviction attempts of a user before the storm.
 const EVICTION_INTERVAL_MS: (u64, u64) = (0, 300);
-/// The pause between two attempts during the faults.
+/// The pause between two eviction attempts of a user during the storm.
 const STORM_EVICTION_INTERVAL_MS: (u64, u64) = (0, 1_000);
-/// How long the budget stays strict after the important pods are created, so that the scheduler has to violate it.
+/// At first the budget is strict: it allows only one unavailable pod. It stays strict for this long after the important
+/// pods are created, so that the scheduler has to violate the budget.
 const STRICT_BUDGET_FOR: Duration = Duration::from_secs(5);
 /// How many evictions the relaxed budget allows while all machines work.
 const STORM_DISRUPTIONS: usize = 2;
-/// Longer than the 10 s for which a node keeps working on a write, even after the client has disconnected.
+/// How long to wait for evictions that are still in flight. It exceeds the 10 s for which a node keeps working on a
+/// write, even after the client has disconnected.
 const LATE_EVICTION_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longer than any back-off of the scheduler.
+/// How long the running pods must stay the same at the end. It exceeds any back-off of the scheduler.
 const STABLE_FOR: Duration = Duration::from_secs(30);
 /// How often the pods are counted.
 const POLL_INTERVAL_MS: u64 = 200;
@@ -62,19 +69,19 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     EVICTED,
     EVICTED_IN_STORM,
     EVICTION_REFUSED,
-    budgets::JUDGED,
+    budgets::EVICTIONS_COUNTER,
     PREEMPTED,
 ];
 
 pub(super) fn plan(seed: u64) -> Plan {
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
     Plan {
-        limit: RUN_TIMEOUT,
+        time_limit: RUN_TIMEOUT,
         schedule: draw(
             seed,
-            &Shape::storm(u8::try_from(machines).expect("there are at most six machines")),
+            &ScheduleShape::storm(u8::try_from(machines).expect("there are at most six machines")),
         ),
-        ..Plan::of(
+        ..Plan::new(
             seed,
             usize::try_from(machines).expect("there are at most six machines"),
         )
@@ -83,9 +90,9 @@ pub(super) fn plan(seed: u64) -> Plan {
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    world.change_workload();
+    world.allow_container_stops_everywhere();
     let api = world.client(&first_leader);
-    let machines = world.plan().nodes;
+    let machines = world.plan().machine_count;
     // The pods with the lower priority fill all machines.
     let (low_count, high_count) = (PODS_PER_MACHINE * machines, machines);
     for (path, object) in policy_objects(low_count, low_count + high_count + SPARE_PODS) {
@@ -93,33 +100,33 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     }
     api.post(DEPLOYMENTS, &deployment("many", low_count, ""))
         .await?;
-    until(&world, "full machines", async || {
+    wait_until(&world, "full machines", async || {
         let ready = count_pods(&api, "many", is_ready).await?;
         (ready == low_count).then_some(())
     })
     .await;
-    let watcher = tokio::task::spawn_local(watch_quota(
+    let quota_checker = tokio::task::spawn_local(keep_checking_quota(
         world.clone(),
         low_count + high_count + SPARE_PODS,
     ));
-    let calm = tokio::time::sleep(EVICTION_PHASE);
-    evict_during(&world, EVICTION_INTERVAL_MS, Some(low_count - 1), calm).await;
+    let calm_phase = tokio::time::sleep(EVICTION_PHASE);
+    evict_during(&world, EVICTION_INTERVAL_MS, Some(low_count - 1), calm_phase).await;
 
     world.start_faults();
     let storm = preempt_in_storm(&world, low_count, high_count);
     evict_during(&world, STORM_EVICTION_INTERVAL_MS, None, storm).await;
     wait_until_complete(&world).await;
-    // An eviction that is still on its way would look like a preemption.
+    // An eviction that is still in flight would look like a preemption.
     tokio::time::sleep(LATE_EVICTION_TIMEOUT).await;
     check_preemption_ends(&world, low_count, high_count).await;
-    watcher.abort();
+    quota_checker.abort();
     Ok(())
 }
 
 /// Creates the important pods, relaxes the budget, and waits for the end of the faults.
 async fn preempt_in_storm(world: &World, low_count: usize, high_count: usize) {
-    until(world, "more important pods", async || {
-        let (api, _) = random_machine(world);
+    wait_until(world, "more important pods", async || {
+        let (api, _) = random_client(world);
         // If an earlier response was lost, the Deployment already exists.
         let _ = api
             .post(DEPLOYMENTS, &deployment("few", high_count, "important"))
@@ -130,38 +137,38 @@ async fn preempt_in_storm(world: &World, low_count: usize, high_count: usize) {
     tokio::time::sleep(STRICT_BUDGET_FOR).await;
     // The important pods leave so little room that the strict budget would refuse every eviction.
     let min_available = low_count - high_count - STORM_DISRUPTIONS;
-    let relaxed = json!({ "spec": { "minAvailable": min_available } });
+    let budget_patch = json!({ "spec": { "minAvailable": min_available } });
     let path = format!("{BUDGETS}/many");
-    until(world, "a relaxed budget", async || {
-        let (api, _) = random_machine(world);
-        api.patch(&path, Patch::Merge, &relaxed).await.ok()
+    wait_until(world, "a relaxed budget", async || {
+        let (api, _) = random_client(world);
+        api.patch(&path, Patch::Merge, &budget_patch).await.ok()
     })
     .await;
-    until(world, "the storm's end", async || {
-        (world.storm() == Storm::Over).then_some(())
+    wait_until(world, "the storm's end", async || {
+        (world.storm() == StormPhase::Over).then_some(())
     })
     .await;
 }
 
 /// Waits until the machines are full again, and reports a violation if the running pods change after that.
 async fn check_preemption_ends(world: &World, low_count: usize, high_count: usize) {
-    let before = until(
+    let uids_before = wait_until(
         world,
-        "all important pods running, and others in all places left",
+        "all important pods running, and low-priority pods in the remaining room",
         async || {
             let api = world.client(&leader(world)?);
-            let important = count_pods(&api, "few", is_running).await? == high_count;
-            let full = count_pods(&api, "many", is_running).await? == low_count - high_count;
-            (important && full).then_some(uids(&api).await?)
+            let all_important_run = count_pods(&api, "few", is_running).await? == high_count;
+            let are_machines_full = count_pods(&api, "many", is_running).await? == low_count - high_count;
+            (all_important_run && are_machines_full).then_some(running_pod_uids(&api).await?)
         },
     )
     .await;
     tokio::time::sleep(STABLE_FOR).await;
-    until(world, "the same pods later", async || {
+    wait_until(world, "the same pods later", async || {
         let api = world.client(&leader(world)?);
-        let after = uids(&api).await?;
-        if after != before {
-            world.report_broken(format!("preemption goes on: {before:?}, then {after:?}"));
+        let uids_after = running_pod_uids(&api).await?;
+        if uids_after != uids_before {
+            world.report_violation(format!("preemption goes on: {uids_before:?}, then {uids_after:?}"));
         }
         Some(())
     })
@@ -175,20 +182,20 @@ async fn evict_during(
     ready_min: Option<usize>,
     phase: impl Future<Output = ()>,
 ) {
-    let user = || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_min));
-    let tasks: Vec<JoinHandle<()>> = std::iter::repeat_with(user).take(3).collect();
+    let spawn_user = || tokio::task::spawn_local(keep_evicting(world.clone(), interval_ms, ready_min));
+    let tasks: Vec<JoinHandle<()>> = std::iter::repeat_with(spawn_user).take(3).collect();
     phase.await;
     for task in tasks {
         task.abort();
     }
 }
 
-/// Evicts random ready pods of the budget through random nodes. If nothing else disturbs the pods, `ready_min` is the
-/// number that must always stay ready.
+/// Evicts random ready low-priority pods through random nodes. Reports a violation if fewer than `ready_min` pods are
+/// ready. Pass `None` if faults or preemption may remove pods too.
 async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<usize>) {
     loop {
         world.sleep_random(interval_ms.0..=interval_ms.1).await;
-        let (api, _) = random_machine(&world);
+        let (api, _) = random_client(&world);
         let Ok(mut ready) = pods(&api).await else {
             continue;
         };
@@ -196,7 +203,7 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
         if let Some(ready_min) = ready_min
             && ready.len() < ready_min
         {
-            world.report_broken(format!(
+            world.report_violation(format!(
                 "evictions left {} pods of {ready_min}",
                 ready.len()
             ));
@@ -204,9 +211,9 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
         let Some(last_index) = ready.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=last_index as u64))
+        let index = usize::try_from(world.random_range(0..=last_index as u64))
             .expect("a small index fits into usize");
-        let name = ready[chosen]["metadata"]["name"]
+        let name = ready[index]["metadata"]["name"]
             .as_str()
             .expect("every pod has a name")
             .to_owned();
@@ -214,7 +221,7 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
             json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": name } });
         let path = format!("{PODS}/{name}/eviction");
         let counter = match api.post(&path, &eviction).await {
-            Ok(_) if world.storm() == Storm::Active => EVICTED_IN_STORM,
+            Ok(_) if world.storm() == StormPhase::Active => EVICTED_IN_STORM,
             Ok(_) => EVICTED,
             Err(_) => EVICTION_REFUSED,
         };
@@ -223,10 +230,10 @@ async fn keep_evicting(world: World, interval_ms: (u64, u64), ready_min: Option<
 }
 
 /// Counts the pods until the scenario ends, and reports a violation if there are more than the quota allows.
-async fn watch_quota(world: World, quota: usize) {
-    let mut preempted = 0;
+async fn keep_checking_quota(world: World, quota: usize) {
+    let mut last_preempted_count = 0;
     loop {
-        let (api, _) = random_machine(&world);
+        let (api, _) = random_client(&world);
         if let Ok(pods) = pods(&api).await {
             let has_ended = |pod: &&Value| {
                 matches!(
@@ -234,20 +241,20 @@ async fn watch_quota(world: World, quota: usize) {
                     Some("Succeeded" | "Failed")
                 )
             };
-            let living = pods.len() - pods.iter().filter(has_ended).count();
-            if living > quota {
-                world.report_broken(format!("{living} pods, and the quota allows {quota}"));
+            let active_count = pods.len() - pods.iter().filter(has_ended).count();
+            if active_count > quota {
+                world.report_violation(format!("{active_count} pods, and the quota allows {quota}"));
             }
             let is_preempted = |pod: &&Value| {
                 pod["status"]["conditions"]
                     .to_string()
                     .contains("PreemptionByScheduler")
             };
-            let leaving = pods.iter().filter(is_preempted).count();
-            if leaving > preempted {
+            let preempted_count = pods.iter().filter(is_preempted).count();
+            if preempted_count > last_preempted_count {
                 world.count(PREEMPTED, 1);
             }
-            preempted = leaving;
+            last_preempted_count = preempted_count;
         }
         world
             .sleep_random(POLL_INTERVAL_MS..=POLL_INTERVAL_MS)
@@ -257,14 +264,14 @@ async fn watch_quota(world: World, quota: usize) {
 
 async fn count_pods(api: &Client, app: &str, is_wanted: fn(&Value) -> bool) -> Option<usize> {
     let pods = pods(api).await.ok()?;
-    let of_app = pods
+    let app_pods = pods
         .iter()
         .filter(|pod| pod["metadata"]["labels"]["app"] == app);
-    Some(of_app.filter(|pod| is_wanted(pod)).count())
+    Some(app_pods.filter(|pod| is_wanted(pod)).count())
 }
 
 /// The UIDs of the running pods.
-async fn uids(api: &Client) -> Option<Vec<String>> {
+async fn running_pod_uids(api: &Client) -> Option<Vec<String>> {
     let pods = pods(api).await.ok()?;
     let running = pods.iter().filter(|pod| is_running(pod));
     Some(
@@ -274,7 +281,8 @@ async fn uids(api: &Client) -> Option<Vec<String>> {
     )
 }
 
-/// A PodDisruptionBudget for the low-priority pods, a ResourceQuota for all pods, and a PriorityClass.
+/// A PodDisruptionBudget for the low-priority pods, a ResourceQuota for all pods, and a PriorityClass, each with its
+/// API path.
 fn policy_objects(low_count: usize, quota: usize) -> [(&'static str, Value); 3] {
     let budget = json!({
         "apiVersion": "policy/v1",

@@ -1,7 +1,7 @@
 //! A greedy client sends requests without a pause. Some are as large and as deeply nested as the limits allow, and some
 //! exceed the limits. Other clients must not be affected: their requests succeed, and the leader does not change.
 //!
-//! In the simulation computing takes no time, so this tests queues, refusals and bounds, not CPU time.
+//! In the simulation, computation takes no time, so the scenario tests queues, refusals and size limits, not CPU time.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::steps::{DEPLOYMENTS, all_running, deploy, leader, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::clients::CONFIG_MAPS;
 use crate::world::World;
 
-const PODS: usize = 3;
-/// Number of greedy requests at once.
+const POD_COUNT: usize = 3;
+/// Number of tasks of the greedy client. Each task sends one request at a time.
 const GREEDY_TASKS: usize = 3;
 /// How long the greedy client continues.
 const GREEDY_DURATION: Duration = Duration::from_secs(5);
@@ -48,36 +48,36 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first_leader), PODS).await?;
-    let term = world.cluster_views()[&first_leader].soft_state.term;
+    deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
+    let term_before = world.cluster_views()[&first_leader].soft_state.term;
     let ends_at = Instant::now() + GREEDY_DURATION;
     for number in 0..GREEDY_TASKS {
         tokio::task::spawn_local(send_greedy_requests(world.clone(), number, ends_at));
     }
-    let (mut sent, mut served) = (0_u64, 0_u64);
+    let (mut sent_count, mut served_count) = (0_u64, 0_u64);
     while Instant::now() < ends_at {
         let machines: Vec<_> = world.machines().collect();
-        let at = world.random_range(0..=machines.len() as u64 - 1);
-        let client = world.client(machines[usize::try_from(at)?]);
+        let index = world.random_range(0..=machines.len() as u64 - 1);
+        let client = world.client(machines[usize::try_from(index)?]);
         let client = client.with_deadline(Duration::from_secs(1));
-        sent += 1;
-        match send_ordinary_request(&client, sent).await {
-            Ok(_) => served += 1,
-            Err(error) => world.note(&format!("an ordinary request failed: {error}")),
+        sent_count += 1;
+        match send_ordinary_request(&client, sent_count).await {
+            Ok(_) => served_count += 1,
+            Err(error) => world.trace_line(&format!("an ordinary request failed: {error}")),
         }
         tokio::time::sleep(REQUEST_INTERVAL).await;
     }
-    if served * 1_000 < sent * SERVED_PER_MILLE {
-        return Err(format!("of {sent} ordinary requests only {served} succeeded").into());
+    if served_count * 1_000 < sent_count * SERVED_PER_MILLE {
+        return Err(format!("of {sent_count} ordinary requests only {served_count} succeeded").into());
     }
     if leader(&world).as_ref() != Some(&first_leader)
-        || world.cluster_views()[&first_leader].soft_state.term != term
+        || world.cluster_views()[&first_leader].soft_state.term != term_before
     {
         return Err("a client's requests changed the leader".into());
     }
     let api = world.client(&first_leader);
-    until(&world, "all pods running still", async || {
-        all_running(&world, &api, PODS).await
+    wait_until(&world, "all pods still running", async || {
+        all_running(&world, &api, POD_COUNT).await
     })
     .await;
     Ok(())
@@ -98,21 +98,21 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
     let client = world.client(&machines[number % machines.len()]);
     let name = format!("greedy-{number}");
     let path = format!("{CONFIG_MAPS}/{name}");
-    let object = |data: Value| {
+    let config_map = |data: Value| {
         json!({
             "apiVersion": "v1", "kind": "ConfigMap",
             "metadata": { "name": name, "labels": { "greedy": name } }, "data": data,
         })
     };
-    let unread = open_unread_watches(&client).await;
-    world.count("greedy: unread watch", unread.len() as u64);
+    let unread_watches = open_unread_watches(&client).await;
+    world.count("greedy: unread watch", unread_watches.len() as u64);
     while Instant::now() < ends_at {
         let (counter, answer) = match world.random_range(0..=8) {
             0 => {
-                let large = object(json!({ "a": "x".repeat(LARGE_BYTES) }));
+                let large_object = config_map(json!({ "a": "x".repeat(LARGE_BYTES) }));
                 (
                     "greedy: large object",
-                    client.post(CONFIG_MAPS, &large).await,
+                    client.post(CONFIG_MAPS, &large_object).await,
                 )
             }
             1 => {
@@ -148,16 +148,16 @@ async fn send_greedy_requests(world: World, number: usize, ends_at: Instant) {
                 let path = format!("{CONFIG_MAPS}?labelSelector=greedy%3D{name}");
                 ("greedy: whole collection", client.delete(&path).await)
             }
-            variant => churn_expensive_objects(&client, &name, variant).await,
+            variant => create_and_delete_expensive_objects(&client, &name, variant).await,
         };
         world.count(counter, 1);
-        let result = ["greedy: refused", "greedy: done"][usize::from(answer.is_ok())];
-        world.count(result, 1);
+        let outcome = ["greedy: refused", "greedy: done"][usize::from(answer.is_ok())];
+        world.count(outcome, 1);
         if answer.is_err_and(|error| error.code().is_some_and(|code| code == 500)) {
-            world.report_broken(format!("{counter}: an internal error"));
+            world.report_violation(format!("{counter}: an internal error"));
         }
     }
-    // Delete the object that the request may have created.
+    // Delete the ConfigMap that this task may have created.
     drop(client.delete(&path).await);
 }
 
@@ -172,8 +172,9 @@ async fn open_unread_watches(client: &Client) -> Vec<Lines> {
 }
 
 /// Creates and deletes objects that are expensive for controllers or for other clients' requests: a Service with a
-/// large selector, a CustomResourceDefinition with many versions, or a slow admission policy.
-async fn churn_expensive_objects(
+/// large selector (`variant` 6), a CustomResourceDefinition with many versions (7), or a slow admission policy (8).
+/// Returns the variant's coverage counter and the answer.
+async fn create_and_delete_expensive_objects(
     client: &Client,
     name: &str,
     variant: u64,
@@ -214,9 +215,10 @@ async fn churn_expensive_objects(
             )
         }
         _ => {
-            let ten = "[0,1,2,3,4,5,6,7,8,9]";
+            let ten_numbers = "[0,1,2,3,4,5,6,7,8,9]";
+            // Three nested loops, so the CEL expression makes 1,000 iterations.
             let rule = (0..3).fold("true".to_owned(), |rule, n| {
-                format!("{ten}.all(a{n}, {rule})")
+                format!("{ten_numbers}.all(a{n}, {rule})")
             });
             let rules = json!([{ "apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*"] }]);
             let policy = json!({ "metadata": { "name": name }, "spec": { "failurePolicy": "Ignore",
@@ -254,7 +256,8 @@ async fn create_and_delete(
     answer
 }
 
-/// A JSON patch that copies an object into its own innermost part until it has this many levels.
+/// A JSON patch that adds a nested object and then copies the object into its own innermost field. Each copy doubles
+/// the depth, until the object has at least `levels` levels.
 fn nesting_patch(levels: usize) -> Value {
     let (mut value, mut depth) = (json!({}), 1);
     while depth < levels.min(50) {
@@ -263,8 +266,8 @@ fn nesting_patch(levels: usize) -> Value {
     }
     let mut patch = vec![json!({ "op": "add", "path": "/zz", "value": value })];
     while depth < levels {
-        let into = format!("/zz{}", "/a".repeat(depth));
-        patch.push(json!({ "op": "copy", "from": "/zz", "path": into }));
+        let innermost_path = format!("/zz{}", "/a".repeat(depth));
+        patch.push(json!({ "op": "copy", "from": "/zz", "path": innermost_path }));
         depth *= 2;
     }
     patch.into()
@@ -272,10 +275,10 @@ fn nesting_patch(levels: usize) -> Value {
 
 /// A pod whose last environment variable is 2^25 times as long as its first.
 fn pod_with_doubling_variables(name: &str) -> Value {
-    let double =
+    let doubling_variable =
         |n: u32| json!({ "name": format!("V{n}"), "value": format!("$(V{0})$(V{0})", n - 1) });
     let mut variables = vec![json!({ "name": "V0", "value": "xxxxxxxx" })];
-    variables.extend((1..=25).map(double));
+    variables.extend((1..=25).map(doubling_variable));
     json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name },
         "spec": { "containers": [{ "name": "a", "image": "kagero.dev/web:1", "env": variables }] },

@@ -1,7 +1,7 @@
-//! Runs an Indexed Job while one machine after the other vanishes ([`play`]), or during a minute of all kinds of faults
-//! in which a user also evicts its pods ([`play_storm`]). Each index must end exactly as the Job's policy requires: an
-//! eviction or a lost machine does not use up a retry, and no result is lost or counted twice. When the Job is deleted,
-//! none of its pods may remain.
+//! Runs an Indexed Job in two variants. In [`play`], one machine after the other vanishes. In [`play_storm`], there is
+//! a storm (a minute of random faults), and a user evicts the Job's pods. Each index must end exactly as the Job's
+//! policy requires: an eviction or a lost machine does not use up a retry, and no result is lost or counted twice. When
+//! the Job is deleted, none of its pods may remain.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -11,10 +11,10 @@ use kagero::env::clock::Clock;
 use serde_json::{Value, json};
 
 use super::steps::{PODS, is_running, leader, pods, wait_for_cluster};
-use super::{POLL_INTERVAL_MS, until};
-use crate::clients::random_machine;
+use super::{POLL_INTERVAL_MS, wait_until};
+use crate::clients::random_client;
 use crate::run::settle::wait_until_complete;
-use crate::world::{DriverAction, Storm, World};
+use crate::world::{DriverAction, StormPhase, World};
 
 const PODS_LOST: &str = "job: pods lost with their machine";
 const EVICTED: &str = "job: pod evicted";
@@ -24,7 +24,7 @@ const RETRY_EVICTED: &str = "job: pod evicted in its last attempt";
 pub(super) const REQUIRED_COVERAGE: &[&str] = &["fault: lose", "raft: election_won", PODS_LOST];
 
 /// Like [`REQUIRED_COVERAGE`], for a batch of [`play_storm`] runs.
-pub(super) const STORM_COVERS: &[&str] = &[
+pub(super) const STORM_REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
@@ -43,13 +43,15 @@ const INDEX_FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const INDEXES: usize = 9;
 /// Every third index fails on every attempt.
 const FAILING_EVERY: usize = 3;
-/// The number of attempts of an index.
+/// How often the Job tries an index before the index counts as failed.
 const ATTEMPTS: usize = 2;
+/// The number of machine losses in [`play`].
 const LOSSES: usize = 3;
-/// Time from the start of the Job, or of the machine's return, to the next loss.
+/// Time to the next loss, from the start of the Job or from the return of the last lost machine.
 const LOSS_DELAY_MS: (u64, u64) = (500, 8_000);
+/// How long a lost machine stays away.
 const DOWNTIME_MS: (u64, u64) = (2_000, 30_000);
-/// How often the simulated programs check whether they are done.
+/// The pause between two rounds in which the simulated programs may exit.
 const EXIT_INTERVAL_MS: (u64, u64) = (200, 1_500);
 /// `EXIT_INTERVAL_MS` during faults. A program then runs for 24 s on average, so the Job lasts as long as the faults.
 const STORM_EXIT_INTERVAL_MS: (u64, u64) = (2_000, 10_000);
@@ -57,82 +59,81 @@ const STORM_EXIT_INTERVAL_MS: (u64, u64) = (2_000, 10_000);
 const EVICTION_INTERVAL_MS: (u64, u64) = (1_000, 6_000);
 
 /// For each index, how often its program ran to its end.
-type Exits = Rc<[Cell<usize>; INDEXES]>;
+type ExitCounts = Rc<[Cell<usize>; INDEXES]>;
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    world.change_workload();
+    world.allow_container_stops_everywhere();
     world.client(&first_leader).post(JOBS, &job()).await?;
-    let exits = Exits::default();
-    let programs = tokio::task::spawn_local(run_programs(world.clone(), exits.clone()));
+    let exit_counts = ExitCounts::default();
+    let programs = tokio::task::spawn_local(run_programs(world.clone(), exit_counts.clone()));
     for _ in 0..LOSSES {
         world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
         let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-        let chosen = world.random_range(0..=machines.len() as u64 - 1);
-        let lost =
-            machines[usize::try_from(chosen).expect("a small index fits into usize")].clone();
-        let running = world.machine(&lost).running_pods().len() as u64;
+        let position = world.random_range(0..=machines.len() as u64 - 1);
+        let lost_machine =
+            machines[usize::try_from(position).expect("a small index fits into usize")].clone();
+        let running = world.machine(&lost_machine).running_pods().len() as u64;
         world.count(PODS_LOST, running);
-        world.inflict(DriverAction::LoseMachine(lost.clone()));
+        world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
         world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
-        world.inflict(DriverAction::ReturnMachine(lost));
+        world.ask_driver(DriverAction::ReturnMachine(lost_machine));
     }
     let status = wait_for_end(&world).await;
     programs.abort();
-    check_results(&status, &exits)?;
+    check_results(&status, &exit_counts)?;
     delete_job(&world).await;
     Ok(())
 }
 
 pub(super) async fn play_storm(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    world.change_workload();
-    let object = job();
-    world.client(&first_leader).post(JOBS, &object).await?;
+    world.allow_container_stops_everywhere();
+    world.client(&first_leader).post(JOBS, &job()).await?;
     world.start_faults();
-    let exits = Exits::default();
-    let programs = tokio::task::spawn_local(run_programs(world.clone(), exits.clone()));
-    let user = tokio::task::spawn_local(keep_evicting(world.clone()));
-    count_lost_pods(&world).await;
-    user.abort();
+    let exit_counts = ExitCounts::default();
+    let programs = tokio::task::spawn_local(run_programs(world.clone(), exit_counts.clone()));
+    let evicting_user = tokio::task::spawn_local(keep_evicting(world.clone()));
+    count_lost_pods_until_storm_ends(&world).await;
+    evicting_user.abort();
     wait_until_complete(&world).await;
     let status = wait_for_end(&world).await;
     programs.abort();
-    check_results(&status, &exits)?;
+    check_results(&status, &exit_counts)?;
     delete_job(&world).await;
     Ok(())
 }
 
 /// Waits until the Job has ended; returns its status.
 async fn wait_for_end(world: &World) -> Value {
-    until(world, "the end of the Job", async || {
+    wait_until(world, "the end of the Job", async || {
         let api = world.client(&leader(world)?);
         let job = api.get(&format!("{JOBS}/work")).await.ok()?;
         let conditions = job["status"]["conditions"].as_array()?;
-        let is_final = |one: &Value| one["type"] == "Failed" || one["type"] == "Complete";
+        let is_final = |condition: &Value| condition["type"] == "Failed" || condition["type"] == "Complete";
         let has_ended = conditions.iter().any(is_final);
         has_ended.then(|| job["status"].clone())
     })
     .await
 }
 
-/// Checks the final status. A disruption must not use up a retry. If a disruption did, `failed` would be too high, or
-/// the program of a failing index would have run too few times. A program may run more often than the Job counts: a
-/// result can vanish with its machine, and the failure of an evicted pod is ignored.
-fn check_results(status: &Value, exits: &Exits) -> Result<(), String> {
-    let failing = INDEXES / FAILING_EVERY;
-    let results = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
-    let results = json!(results.map(|field| status[field].clone()));
-    let (succeeded, failed) = (INDEXES - failing, ATTEMPTS * failing);
+/// Checks the final status. A disruption (an eviction or a lost machine) must not use up a retry. Otherwise `failed`
+/// would be too high, or the program of a failing index would have run too few times. A program may run more often than
+/// the Job counts: a result can vanish with its machine, and the failure of an evicted pod is ignored.
+fn check_results(status: &Value, exit_counts: &ExitCounts) -> Result<(), String> {
+    let failing_count = INDEXES / FAILING_EVERY;
+    let fields = ["completedIndexes", "failedIndexes", "succeeded", "failed"];
+    let results = json!(fields.map(|field| status[field].clone()));
+    let (succeeded, failed) = (INDEXES - failing_count, ATTEMPTS * failing_count);
     let expected = json!(["1-2,4-5,7-8", "0,3,6", succeeded, failed]);
     if results != expected {
         return Err(format!("the Job ended with {results}, not {expected}"));
     }
-    for (index, runs) in exits.iter().map(Cell::get).enumerate() {
-        let needed = if should_fail(index) { ATTEMPTS } else { 1 };
-        if runs < needed {
+    for (index, runs) in exit_counts.iter().map(Cell::get).enumerate() {
+        let runs_min = if should_fail(index) { ATTEMPTS } else { 1 };
+        if runs < runs_min {
             return Err(format!(
-                "index {index} ended after {runs} runs of its program, not {needed}"
+                "index {index} ended after {runs} runs of its program, not {runs_min}"
             ));
         }
     }
@@ -141,7 +142,7 @@ fn check_results(status: &Value, exits: &Exits) -> Result<(), String> {
 
 /// Deletes the Job and waits until its pods are gone.
 async fn delete_job(world: &World) {
-    until(world, "nothing left of the Job", async || {
+    wait_until(world, "nothing left of the Job", async || {
         let api = world.client(&leader(world)?);
         // If an earlier response was lost, the Job is already deleted.
         let _ = api
@@ -153,14 +154,14 @@ async fn delete_job(world: &World) {
 }
 
 /// Counts the running pods that vanish with their machines, until the storm is over.
-async fn count_lost_pods(world: &World) {
-    let observe = |name: &str| {
+async fn count_lost_pods_until_storm_ends(world: &World) {
+    let boot_and_pod_count = |name: &str| {
         let machine = world.machine(name);
         (machine.boot_id(name), machine.running_pods().len() as u64)
     };
-    world.wait_for("the storm's end");
-    while world.storm() != Storm::Over {
-        let before: Vec<(String, u64)> = world.machines().map(observe).collect();
+    world.set_waiting_for("the storm's end");
+    while world.storm() != StormPhase::Over {
+        let before: Vec<(String, u64)> = world.machines().map(boot_and_pod_count).collect();
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
         for (name, (boot_id, running)) in world.machines().zip(before) {
             if world.machine(name).boot_id(name) != boot_id {
@@ -176,15 +177,15 @@ async fn keep_evicting(world: World) {
         world
             .sleep_random(EVICTION_INTERVAL_MS.0..=EVICTION_INTERVAL_MS.1)
             .await;
-        let (api, _) = random_machine(&world);
+        let (api, _) = random_client(&world);
         let mut running = pods(&api).await.unwrap_or_default();
         running.retain(is_running);
         let Some(last_index) = running.len().checked_sub(1) else {
             continue;
         };
-        let chosen = usize::try_from(world.random_range(0..=last_index as u64))
+        let position = usize::try_from(world.random_range(0..=last_index as u64))
             .expect("a small index fits into usize");
-        let metadata = &running[chosen]["metadata"];
+        let metadata = &running[position]["metadata"];
         let name = metadata["name"].as_str().expect("every pod has a name");
         // Without the precondition a delayed request could evict a pod that has failed meanwhile. Whether that failure
         // counts would depend on the timing.
@@ -203,27 +204,29 @@ async fn keep_evicting(world: World) {
     }
 }
 
-/// Simulates the programs in the containers: from time to time one exits, with the exit code for its index.
-async fn run_programs(world: World, exits: Exits) {
+/// Simulates the programs in the containers: from time to time a program exits. It fails or succeeds depending on its
+/// pod's index.
+async fn run_programs(world: World, exit_counts: ExitCounts) {
     loop {
         let interval_ms = match world.storm() {
-            Storm::Asked | Storm::Active => STORM_EXIT_INTERVAL_MS,
-            Storm::Before | Storm::Over => EXIT_INTERVAL_MS,
+            StormPhase::Requested | StormPhase::Active => STORM_EXIT_INTERVAL_MS,
+            StormPhase::NotStarted | StormPhase::Over => EXIT_INTERVAL_MS,
         };
         world.sleep_random(interval_ms.0..=interval_ms.1).await;
         for name in world.machines() {
             let machine = world.machine(name);
             let now = machine.clock().wall();
             let running = machine.running_containers();
-            let chosen = world.random_range(0..=3);
+            // Each of the first four containers exits with a probability of 1/4.
+            let position = world.random_range(0..=3);
             let Some(id) =
-                running.get(usize::try_from(chosen).expect("a small index fits into usize"))
+                running.get(usize::try_from(position).expect("a small index fits into usize"))
             else {
                 continue;
             };
             machine.with(|contents| {
                 let index = index_of(&contents.containers[id].pod.name);
-                exits[index].set(exits[index].get() + 1);
+                exit_counts[index].set(exit_counts[index].get() + 1);
                 contents.exit_container(id, i32::from(should_fail(index)), now);
             });
         }

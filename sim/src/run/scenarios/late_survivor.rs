@@ -1,24 +1,28 @@
-//! A standby registers after the newest snapshot was taken; then the processes of all other nodes die at once. All
-//! seed nodes restart empty. The standby still has the log. The snapshot does not mention the standby, but the node
-//! list in the object store does.
+//! A standby registers after the newest snapshot was taken; then the processes of all other nodes die at once. All seed
+//! nodes (the nodes that may form a new cluster) restart empty. The standby still has the log. The snapshot does not
+//! mention the standby, but the object store also has a list of nodes, and that list does.
 //!
-//! While the standby lives, no cluster may form without it. In the end the operator either recovers the cluster from
-//! its log (`kagero recover`), or its machine is lost and the cluster restores the snapshot. `everything_lost.rs`
-//! checks how old a snapshot may be.
+//! While the standby lives, no cluster may form without it. In the end, either the operator recovers the cluster from
+//! the standby's log (`kagero recover`), or the standby's machine is lost and the cluster restores the snapshot.
+//! `everything_lost.rs` checks how old a snapshot may be.
 
 use std::time::Duration;
 
 use kagero::store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
-use super::steps::{recover, wait_for_cluster};
-use super::until;
+use super::steps::{recover_as_operator, wait_for_cluster};
+use super::wait_until;
 use crate::checkers::initial_states;
 use crate::world::{DriverAction, Plan, World};
 
+const RECOVERED_FROM_STANDBY: &str = "late survivor: recovered from";
+const STANDBY_LOST: &str = "late survivor: given up";
+
+/// Coverage counters that must not be zero after a batch of runs.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
-    "late survivor: recovered from",
-    "late survivor: given up",
+    RECOVERED_FROM_STANDBY,
+    STANDBY_LOST,
     "fault: lose",
     "fault: restart",
     "cluster: epoch begun",
@@ -27,6 +31,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 const MACHINES: usize = 4;
 /// Snapshot interval: long enough that no snapshot is taken between the registration and the loss.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(45);
+/// The standby that registers after the snapshot.
 const LATE_NODE: &str = "n4";
 /// How long the standby stays alone. Seed nodes that wrongly ignored the standby would form a cluster in this time.
 const ALONE_MS: (u64, u64) = (10_000, 25_000);
@@ -36,17 +41,18 @@ const EPOCH_1_START: Revision = 1 << 40;
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         snapshot_interval: Some(SNAPSHOT_INTERVAL),
-        ..Plan::of(seed, MACHINES)
+        ..Plan::new(seed, MACHINES)
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     wait_for_cluster(&world).await;
-    let (first_snapshot, _) = until(&world, "a snapshot", async || newest_snapshot(&world)).await;
-    world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
+    let (first_snapshot, _) = wait_until(&world, "a snapshot", async || newest_snapshot(&world)).await;
+    // Replace the standby's process by a new one, which the snapshot does not mention.
+    world.ask_driver(DriverAction::LoseMachine(LATE_NODE.to_owned()));
     world.sleep_random(500..=3_000).await;
-    world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
-    until(&world, "the latecomer in the node list", async || {
+    world.ask_driver(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
+    wait_until(&world, "the standby in the node list", async || {
         let id = world.incarnations().get(LATE_NODE)?.to_string();
         let node_lists = world.bucket().names("rosters/");
         let node_list = world.bucket().content(node_lists.last()?)?;
@@ -55,31 +61,33 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         (has_replica && text.contains(&id)).then_some(())
     })
     .await;
-    let is_after_snapshot = newest_snapshot(&world).map(|(name, _)| name) == Some(first_snapshot);
-    for name in world.others(LATE_NODE) {
-        world.inflict(DriverAction::RestartProcess(name));
+    let registered_after_snapshot = newest_snapshot(&world).map(|(name, _)| name) == Some(first_snapshot);
+    for name in world.other_machines(LATE_NODE) {
+        world.ask_driver(DriverAction::RestartProcess(name));
     }
-    world.measure_disaster();
+    world.record_disaster();
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     let claims = world.bucket().names("generations/");
+    // Only the claim of epoch 0 may exist.
     if claims.len() != 1 {
         return Err(format!("a cluster was formed without the survivor: {claims:?}").into());
     }
-    let should_give_up = world.random_range(0..=1) == 1;
-    if should_give_up {
-        world.inflict(DriverAction::LoseMachine(LATE_NODE.to_owned()));
-        world.measure_recovery();
+    let loses_standby = world.random_range(0..=1) == 1;
+    if loses_standby {
+        world.ask_driver(DriverAction::LoseMachine(LATE_NODE.to_owned()));
+        world.start_measuring_recovery();
         let record = wait_for_restore(&world).await;
         let revision = record["revision"]
             .as_u64()
             .ok_or("the restore has no revision")?;
-        world.acknowledged().excuse(revision, EPOCH_1_START);
-        world.inflict(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
+        world.acknowledged().allow_loss_between(revision, EPOCH_1_START);
+        world.ask_driver(DriverAction::ReturnMachine(LATE_NODE.to_owned()));
     } else {
         recover_from_standby(&world).await?;
     }
-    if is_after_snapshot {
-        world.count(REQUIRED_COVERAGE[usize::from(should_give_up)], 1);
+    if registered_after_snapshot {
+        let counter = if loses_standby { STANDBY_LOST } else { RECOVERED_FROM_STANDBY };
+        world.count(counter, 1);
     }
     Ok(())
 }
@@ -88,16 +96,16 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 /// old processes are dead.
 async fn recover_from_standby(world: &World) -> turmoil::Result {
     // The object store sometimes fails while the epoch is claimed, so the operator tries again.
-    until(world, "a recovery", async || {
-        recover(world, LATE_NODE, &[]).await.ok()
+    wait_until(world, "a recovery", async || {
+        recover_as_operator(world, LATE_NODE, &[]).await.ok()
     })
     .await;
-    let last_kept_revision = until(world, "the epoch's record", async || {
+    let last_kept_revision = wait_until(world, "the epoch's record", async || {
         initial_states::last_kept_revision(&world.applied_history())
     })
     .await?;
     world
         .acknowledged()
-        .excuse(last_kept_revision, EPOCH_1_START);
+        .allow_loss_between(last_kept_revision, EPOCH_1_START);
     Ok(())
 }

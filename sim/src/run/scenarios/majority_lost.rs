@@ -1,7 +1,7 @@
 //! Both followers vanish at once, or one vanishes and the other is cut off but declared dead. The cluster serves no
 //! requests, and refuses a recovery without proof that the followers are dead. When an operator declares both dead, a
-//! new epoch begins from the leader's log. None of the survivor's containers may end. Returning machines, with new or
-//! old processes, must join the new epoch.
+//! new epoch begins from the leader's log. None of the survivor's containers may stop. The other machines must join the
+//! new epoch when they return, whether they run a new process or still their old one.
 //!
 //! The survivor is always the leader: every run checks that all acknowledged writes are kept, and only the leader is
 //! sure to have them all. `tests/e2e_recover.rs` shows with real processes
@@ -12,12 +12,12 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::steps::{
-    all_running, bring_back, deploy, lose, recover, request_recovery, wait_for_cluster,
+    all_running, bring_machines_back, deploy, lose_machines, recover_as_operator, request_recovery, wait_for_cluster,
 };
-use super::until;
+use super::wait_until;
 use crate::world::World;
 
-const PODS: usize = 6;
+const POD_COUNT: usize = 6;
 /// How long the survivor stays alone.
 const ALONE_MS: (u64, u64) = (0, 40_000);
 /// Timeout of API requests, which may wait for members that never answer.
@@ -26,34 +26,34 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) async fn play(world: World) -> turmoil::Result {
     let survivor = wait_for_cluster(&world).await;
     let api = world.client(&survivor).with_deadline(REQUEST_TIMEOUT);
-    deploy(&world, &api, PODS).await?;
+    deploy(&world, &api, POD_COUNT).await?;
     world.sleep_random(0..=5_000).await;
     let containers_before = world.machine(&survivor).running_containers();
-    let others = world.others(&survivor);
-    // At most one of the machines declared dead may be alive. Two would form a majority of the old epoch as soon as
-    // they reach each other, and the writes that they acknowledge would be lost because of the operator's false
-    // declaration.
-    let is_first_alive = world.random_range(0..=1) == 1;
-    lose(&world, &others, is_first_alive);
-    until(&world, "a refusal for want of proof", async || {
+    let others = world.other_machines(&survivor);
+    // At most one of the machines declared dead may be alive. Two living machines would form a majority of the old
+    // epoch as soon as they reach each other, and the writes that they acknowledge would be lost because of the
+    // operator's false declaration.
+    let is_first_only_cut_off = world.random_range(0..=1) == 1;
+    lose_machines(&world, &others, is_first_only_cut_off);
+    wait_until(&world, "a refused recovery", async || {
         let error = request_recovery(&world, &survivor, json!({})).await.err()?;
         error.contains("not proven dead").then_some(())
     })
     .await;
-    recover(&world, &survivor, &others).await?;
-    until(&world, "the survivor leads a new epoch", async || {
+    recover_as_operator(&world, &survivor, &others).await?;
+    wait_until(&world, "the survivor leads a new epoch", async || {
         let views = world.cluster_views();
         let soft_state = &views.get(&survivor)?.soft_state;
         (soft_state.leads && soft_state.cluster.epoch == 1).then_some(())
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
-    bring_back(&world, &others, is_first_alive);
-    until(&world, "all pods running again", async || {
-        all_running(&world, &api, PODS).await
+    bring_machines_back(&world, &others, is_first_only_cut_off);
+    wait_until(&world, "all pods running again", async || {
+        all_running(&world, &api, POD_COUNT).await
     })
     .await;
-    until(&world, "everybody in the new epoch", async || {
+    wait_until(&world, "all nodes in the new epoch", async || {
         let mut machines = world.machines();
         machines
             .all(|name| is_in_new_epoch(&world, name))
@@ -72,6 +72,6 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 
 fn is_in_new_epoch(world: &World, name: &str) -> bool {
     let views = world.cluster_views();
-    let views = views.get(name);
-    views.is_some_and(|views| views.soft_state.cluster.epoch == 1)
+    let view = views.get(name);
+    view.is_some_and(|view| view.soft_state.cluster.epoch == 1)
 }

@@ -5,21 +5,21 @@
 use std::collections::BTreeMap;
 
 use super::steps::{all_running, deploy, leader, living_voters, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::world::{DriverAction, Plan, World};
 
+const TWO_VOTERS_LOST: &str = "minority: two voters at once";
+const LEADER_LOST: &str = "minority: with the leader";
+const TWO_REPLACED_AT_ONCE: &str = "minority: two replaced in one change";
+
 /// Coverage counters that must not be zero after a batch of runs.
-pub(super) const REQUIRED_COVERAGE: &[&str] = &[
-    "minority: two voters at once",
-    "minority: with the leader",
-    "minority: two replaced in one change",
-];
+pub(super) const REQUIRED_COVERAGE: &[&str] = &[TWO_VOTERS_LOST, LEADER_LOST, TWO_REPLACED_AT_ONCE];
 
 const MACHINES: usize = 9;
 const ZONES: usize = 3;
 const VOTERS: usize = 5;
-const PODS: usize = 9;
-/// Maximum number of the five voters in one zone.
+const POD_COUNT: usize = 9;
+/// At most this many of the five voters may be in one zone.
 const VOTERS_IN_A_ZONE_MAX: usize = 2;
 /// Pause between two losses.
 const LOSS_DELAY_MS: (u64, u64) = (0, 10_000);
@@ -28,68 +28,68 @@ pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         voters: VOTERS,
         zones: ZONES,
-        ..Plan::of(seed, MACHINES)
+        ..Plan::new(seed, MACHINES)
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let first_leader = wait_for_cluster(&world).await;
-    deploy(&world, &world.client(&first_leader), PODS).await?;
+    deploy(&world, &world.client(&first_leader), POD_COUNT).await?;
     wait_for_spread_voters(&world).await;
     world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
     let lost_zone = world.random_range(1..=ZONES as u64);
     let lost_zone = Some(format!("z{lost_zone}"));
     let machines: Vec<String> = world.machines().map(str::to_owned).collect();
-    let mut lost: Vec<String> = machines
+    let mut lost_machines: Vec<String> = machines
         .into_iter()
         .filter(|name| world.plan().zone(name) == lost_zone)
         .collect();
-    lose_and_wait_for_leader(&world, &lost).await;
+    lose_and_wait_for_leader(&world, &lost_machines).await;
     // Six machines are left: five voters and one standby.
     wait_for_voter_count(&world, VOTERS).await;
 
     world.sleep_random(LOSS_DELAY_MS.0..=LOSS_DELAY_MS.1).await;
     let voters = voters(&world).await;
-    let (one, other) = pick_two(&world, &voters);
-    lose_and_wait_for_leader(&world, &[one.clone(), other.clone()]).await;
-    lost.extend([one, other]);
+    let (first_voter, second_voter) = pick_two(&world, &voters);
+    lose_and_wait_for_leader(&world, &[first_voter.clone(), second_voter.clone()]).await;
+    lost_machines.extend([first_voter, second_voter]);
     // The four remaining machines all vote. One dead voter stays in the configuration, because removing it gains
     // nothing: with five voters or with four, the cluster survives one more loss.
-    wait_for_voter_count(&world, MACHINES - lost.len()).await;
+    wait_for_voter_count(&world, MACHINES - lost_machines.len()).await;
 
-    for name in lost {
-        world.inflict(DriverAction::ReturnMachine(name));
+    for name in lost_machines {
+        world.ask_driver(DriverAction::ReturnMachine(name));
     }
     wait_for_spread_voters(&world).await;
-    until(&world, "all pods running", async || {
+    wait_until(&world, "all pods running", async || {
         let leader = leader(&world)?;
-        all_running(&world, &world.client(&leader), PODS).await
+        all_running(&world, &world.client(&leader), POD_COUNT).await
     })
     .await;
     Ok(())
 }
 
-/// Makes the machines in `lost` vanish at once, and waits for a living leader.
-async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
+/// Makes the machines in `lost_machines` vanish at once, and waits for a living leader.
+async fn lose_and_wait_for_leader(world: &World, lost_machines: &[String]) {
     let (old_voters, old_leader) = (voters(world).await, leader(world));
-    let lost_voters = lost.iter().filter(|name| old_voters.contains(name)).count();
+    let lost_voters = lost_machines.iter().filter(|name| old_voters.contains(name)).count();
     let changes_before = joint_changes(world);
-    world.count(REQUIRED_COVERAGE[0], u64::from(lost_voters > 1));
+    world.count(TWO_VOTERS_LOST, u64::from(lost_voters > 1));
     world.count(
-        REQUIRED_COVERAGE[1],
-        u64::from(old_leader.is_some_and(|old_leader| lost.contains(&old_leader))),
+        LEADER_LOST,
+        u64::from(old_leader.is_some_and(|old_leader| lost_machines.contains(&old_leader))),
     );
-    for name in lost {
-        world.allow_container_ends(name);
-        world.inflict(DriverAction::LoseMachine(name.clone()));
+    for name in lost_machines {
+        world.allow_container_stops(name);
+        world.ask_driver(DriverAction::LoseMachine(name.clone()));
     }
-    until(world, "the end of the lost machines", async || {
-        let are_gone = lost.iter().all(|name| !world.is_running(name));
+    wait_until(world, "the lost machines to stop", async || {
+        let are_gone = lost_machines.iter().all(|name| !world.is_running(name));
         are_gone.then_some(())
     })
     .await;
-    until(world, "a leader that lives", async || {
-        leader(world).filter(|leader| !lost.contains(leader))
+    wait_until(world, "a living leader", async || {
+        leader(world).filter(|leader| !lost_machines.contains(leader))
     })
     .await;
     if lost_voters > 1 {
@@ -99,45 +99,47 @@ async fn lose_and_wait_for_leader(world: &World, lost: &[String]) {
             .count();
         wait_for_voter_count(world, remaining.min(VOTERS)).await;
         world.count(
-            REQUIRED_COVERAGE[2],
+            TWO_REPLACED_AT_ONCE,
             u64::from(joint_changes(world) == changes_before + 1),
         );
     }
 }
 
+/// The number of membership changes so far that used a joint configuration.
 fn joint_changes(world: &World) -> u64 {
     world.coverage().of("membership: joint change")
 }
 
 /// The machines of the living voters.
 async fn voters(world: &World) -> Vec<String> {
-    until(world, "a leader", async || {
-        Some(living_voters(world, &leader(world)?)?.0)
+    wait_until(world, "a leader", async || {
+        let (living, _) = living_voters(world, &leader(world)?)?;
+        Some(living)
     })
     .await
 }
 
 /// Waits until this many living machines vote.
 async fn wait_for_voter_count(world: &World, wanted: usize) {
-    let what = format!("{wanted} living voters");
-    until(world, &what, async || {
+    let description = format!("{wanted} living voters");
+    wait_until(world, &description, async || {
         let (living, _) = living_voters(world, &leader(world)?)?;
         (living.len() == wanted).then_some(())
     })
     .await;
 }
 
-/// Waits until all wanted voters live, and no zone has so many of them that its loss would cost the quorum.
+/// Waits until five voters are alive and are spread over the zones, so that the quorum survives the loss of any zone.
 async fn wait_for_spread_voters(world: &World) {
-    until(world, "voters in all zones", async || {
-        let (living, voters) = living_voters(world, &leader(world)?)?;
-        let mut zones: BTreeMap<_, usize> = BTreeMap::new();
+    wait_until(world, "voters in all zones", async || {
+        let (living, voter_count) = living_voters(world, &leader(world)?)?;
+        let mut voters_per_zone: BTreeMap<_, usize> = BTreeMap::new();
         for name in &living {
-            *zones.entry(world.plan().zone(name)).or_default() += 1;
+            *voters_per_zone.entry(world.plan().zone(name)).or_default() += 1;
         }
-        let zone_voters_max = zones.values().max();
-        let is_spread = zones.len() == ZONES && zone_voters_max <= Some(&VOTERS_IN_A_ZONE_MAX);
-        (is_spread && living.len() == VOTERS && voters == VOTERS).then_some(())
+        let zone_voters_max = voters_per_zone.values().max();
+        let is_spread = voters_per_zone.len() == ZONES && zone_voters_max <= Some(&VOTERS_IN_A_ZONE_MAX);
+        (is_spread && living.len() == VOTERS && voter_count == VOTERS).then_some(())
     })
     .await;
 }
@@ -145,9 +147,9 @@ async fn wait_for_spread_voters(world: &World) {
 /// Two of the voters, at random.
 fn pick_two(world: &World, voters: &[String]) -> (String, String) {
     let mut remaining = voters.to_vec();
-    let mut draw = || {
-        let at = world.random_range(0..=remaining.len() as u64 - 1);
-        remaining.swap_remove(usize::try_from(at).expect("the index is below five"))
+    let mut take_random = || {
+        let index = world.random_range(0..=remaining.len() as u64 - 1);
+        remaining.swap_remove(usize::try_from(index).expect("the index is below five"))
     };
-    (draw(), draw())
+    (take_random(), take_random())
 }

@@ -1,7 +1,9 @@
-//! The named scenarios. Seeds that once failed are pinned in `tests/pinned.rs`.
+//! The named scenarios. Seeds that once failed are kept as regression tests in `tests/pinned.rs`.
 //!
-//! A scenario injects faults and checks its own expectations. `checkers` holds what must always be true, and
-//! `settle.rs` what must be true at the end of every run.
+//! A scenario injects faults and checks its own expectations. The module `checkers` checks what must always be true,
+//! and `settle.rs` checks what must be true at the end of every run.
+//!
+//! A *storm* is a minute of random faults. A *notice* is the cloud's announcement that it will terminate a machine.
 
 mod abandoned_claim;
 mod cloud_tells;
@@ -46,30 +48,32 @@ pub struct Scenario {
     /// Its name on the command line.
     pub name: &'static str,
     /// One line about what happens.
-    pub about: &'static str,
-    /// Gives the plan for a seed.
+    pub description: &'static str,
+    /// Returns the plan (machines, options and faults) for a seed.
     plan: fn(u64) -> Plan,
-    /// Coverage counters that must not be zero after a batch of [`COVERING_SEEDS`] or more: the scenario's faults, and
-    /// the branches that it is meant to reach. The `raft` and `membership` counters start at the first fault, or at the
-    /// start of the fault schedule.
-    pub covers: &'static [&'static str],
+    /// Coverage counters that must not be zero after a batch of at least [`FULL_COVERAGE_SEEDS_MIN`] runs. They count
+    /// the scenario's faults, and the code paths that the scenario is meant to reach. The `raft` and `membership`
+    /// counters start at the first fault, or at the start of the fault schedule.
+    pub required_coverage: &'static [&'static str],
+    /// The scenario's own steps.
     play: fn(World) -> LocalBoxFuture<'static, turmoil::Result>,
 }
 
+/// A scenario that is named after its module, and uses the default plan for `$machine_count` machines.
 macro_rules! scenario {
-    ($name:ident, $nodes:expr, $about:literal, $covers:expr) => {
+    ($name:ident, $machine_count:expr, $description:literal, $required_coverage:expr) => {
         Scenario {
             name: stringify!($name),
-            about: $about,
-            plan: |seed| Plan::of(seed, $nodes),
-            covers: $covers,
+            description: $description,
+            plan: |seed| Plan::new(seed, $machine_count),
+            required_coverage: $required_coverage,
             play: |world| Box::pin($name::play(world)),
         }
     };
 }
 
-/// A batch of this many seeds must reach everything that the scenario covers.
-pub const COVERING_SEEDS: u64 = 20;
+/// After a batch of at least this many seeds, all required coverage counters of a scenario must be above zero.
+pub const FULL_COVERAGE_SEEDS_MIN: u64 = 20;
 
 /// Coverage counter: the clients' history was checked in a run in which the epoch changed.
 const CHECKED_ACROSS_EPOCHS: &str = "judged: over a change of epochs";
@@ -108,9 +112,9 @@ pub const ALL: &[Scenario] = &[
     ),
     Scenario {
         name: "services",
-        about: "a Service leads to its pods from every node, also while a machine vanishes and while another is evicted",
+        description: "a Service forwards to its pods from every node, also while a machine vanishes and while another is evicted",
         plan: services::plan,
-        covers: services::REQUIRED_COVERAGE,
+        required_coverage: services::REQUIRED_COVERAGE,
         play: |world| Box::pin(services::play(world)),
     },
     scenario!(
@@ -132,7 +136,7 @@ pub const ALL: &[Scenario] = &[
     scenario!(
         rolling_update,
         4,
-        "a Deployment is rolled while a follower vanishes",
+        "a Deployment is updated while a follower vanishes",
         &[
             "fault: lose",
             "cluster: pod created",
@@ -153,9 +157,9 @@ pub const ALL: &[Scenario] = &[
     ),
     Scenario {
         name: "job_storm",
-        about: "an Indexed Job in a storm, while a user evicts its pods: no eviction and no lost machine uses up a retry",
+        description: "an Indexed Job in a storm, while a user evicts its pods: no eviction and no lost machine uses up a retry",
         plan: full_house::plan,
-        covers: indexed_job::STORM_COVERS,
+        required_coverage: indexed_job::STORM_REQUIRED_COVERAGE,
         play: |world| Box::pin(indexed_job::play_storm(world)),
     },
     scenario!(
@@ -172,16 +176,16 @@ pub const ALL: &[Scenario] = &[
     ),
     Scenario {
         name: "minority_lost",
-        about: "five voters in three zones; a zone vanishes, then two voters; standbys replace them",
+        description: "five voters in three zones; a zone vanishes, then two voters; standbys replace them",
         plan: minority_lost::plan,
-        covers: minority_lost::REQUIRED_COVERAGE,
+        required_coverage: minority_lost::REQUIRED_COVERAGE,
         play: |world| Box::pin(minority_lost::play(world)),
     },
     Scenario {
         name: "majority_lost",
-        about: "both followers are lost, or one is only cut off; an operator recovers the cluster; they join it",
-        plan: |seed| Plan::of(seed, 3),
-        covers: &[
+        description: "both followers are lost, or one is only cut off; an operator recovers the cluster; they join it",
+        plan: |seed| Plan::new(seed, 3),
+        required_coverage: &[
             "fault: lose",
             "fault: cut-off",
             EPOCH_BEGUN,
@@ -191,9 +195,9 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "cloud_tells",
-        about: "the cloud tells which machines are gone: a voter is replaced at once, a majority recovered automatically",
+        description: "the cloud tells which machines are gone: a voter is replaced at once; a lost majority needs no operator",
         plan: cloud_tells::plan,
-        covers: &[
+        required_coverage: &[
             "cloud: Azure",
             "cloud: Aws",
             "cloud: Gcp",
@@ -207,87 +211,87 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "spot_day",
-        about: "a day of three Spot machines: each is taken once, and the cluster starts it again",
+        description: "a day of three Spot machines: each is evicted about once, and the cluster starts it again",
         plan: spot_day::plan,
-        covers: &[
+        required_coverage: &[
             "fault: lose",
             "fault: notice",
             "spot: machine started again",
         ],
-        play: |world| Box::pin(spot_day::play(world, 1)),
+        play: |world| Box::pin(spot_day::play_days(world, 1)),
     },
     Scenario {
         name: "spot_month",
-        about: "thirty days like spot_day in one cluster; takes minutes to run",
+        description: "thirty days like spot_day in one cluster; takes minutes to run",
         plan: spot_day::plan,
-        covers: &[
+        required_coverage: &[
             "fault: lose",
             "fault: notice",
             "spot: machine started again",
         ],
-        play: |world| Box::pin(spot_day::play(world, 30)),
+        play: |world| Box::pin(spot_day::play_days(world, 30)),
     },
     Scenario {
         name: "everything_lost",
-        about: "every process dies at once, with its machine or without; a snapshot and manifests bring the cluster back",
+        description: "all processes die at once, with or without their machines; a snapshot and manifests bring the cluster back",
         plan: everything_lost::plan,
-        covers: everything_lost::REQUIRED_COVERAGE,
+        required_coverage: everything_lost::REQUIRED_COVERAGE,
         play: |world| Box::pin(everything_lost::play(world)),
     },
     Scenario {
         name: "abandoned_claim",
-        about: "the only seed restarts, cut off from its cluster, and claims an epoch; the claim must have no effect",
+        description: "the only seed node restarts while cut off, and claims an epoch; the claim must have no effect",
         plan: abandoned_claim::plan,
-        covers: abandoned_claim::REQUIRED_COVERAGE,
+        required_coverage: abandoned_claim::REQUIRED_COVERAGE,
         play: |world| Box::pin(abandoned_claim::play(world)),
     },
     Scenario {
         name: "late_survivor",
-        about: "only a standby survives that the newest snapshot does not mention; no cluster may form without it",
+        description: "the only survivor is a standby that the newest snapshot does not mention; no cluster may form without it",
         plan: late_survivor::plan,
-        covers: late_survivor::REQUIRED_COVERAGE,
+        required_coverage: late_survivor::REQUIRED_COVERAGE,
         play: |world| Box::pin(late_survivor::play(world)),
     },
     Scenario {
         name: "spot_storm",
-        about: "a minute of random faults on 5 to 10 machines; they never disable a majority of the voters",
+        description: "a minute of random faults on 5 to 10 machines; they never disable a majority of the voters",
         plan: spot_storm::plan,
-        covers: spot_storm::REQUIRED_COVERAGE,
+        required_coverage: spot_storm::REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {
         name: "network_storm",
-        about: "a spot_storm with a Service, routes between the machines, and a NetworkPolicy that isolates all pods",
-        plan: spot_storm::network_plan,
-        covers: spot_storm::NETWORK_COVERS,
+        description: "a spot_storm with a Service, routes between the machines, and a NetworkPolicy that isolates all pods",
+        plan: spot_storm::plan_with_pod_network,
+        required_coverage: spot_storm::NETWORK_REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {
         name: "tls_storm",
-        about: "a minute of faults with real TLS, workers that lie, and a user and a worker who are revoked",
+        description: "a minute of faults with real TLS, workers that lie, and a user and a worker who are revoked",
         plan: tls_storm::plan,
-        covers: tls_storm::REQUIRED_COVERAGE,
+        required_coverage: tls_storm::REQUIRED_COVERAGE,
         play: |world| Box::pin(tls_storm::play(world)),
     },
     Scenario {
         name: "full_house",
-        about: "full machines: evictions before and in a storm, and more important pods; budget and quota hold, and preemption ends",
+        description: "pods are evicted and preempted on full machines in a storm; budget and quota hold, and preemption ends",
         plan: full_house::plan,
-        covers: full_house::REQUIRED_COVERAGE,
+        required_coverage: full_house::REQUIRED_COVERAGE,
         play: |world| Box::pin(full_house::play(world)),
     },
     Scenario {
         name: "deleted_owners",
-        about: "Deployments are deleted in a storm: their ReplicaSets and pods go, and those of another one stay",
+        description: "Deployments are deleted in a storm: their ReplicaSets and pods are removed; another Deployment stays",
         plan: full_house::plan,
-        covers: deleted_owners::REQUIRED_COVERAGE,
+        required_coverage: deleted_owners::REQUIRED_COVERAGE,
         play: |world| Box::pin(deleted_owners::play(world)),
     },
     Scenario {
         name: "noticed_eviction",
-        about: "the leader's machine is terminated 30 s after a notice; other machines replace it in time",
-        plan: |seed| Plan::of(seed, noticed_eviction::MACHINES),
-        covers: &[
+        description: "the leader's machine is terminated 30 s after a notice; other machines replace it in time",
+        plan: |seed| Plan::new(seed, noticed_eviction::MACHINES),
+        required_coverage: &[
             "fault: notice",
             "fault: lose",
             "raft: election_won",
@@ -297,30 +301,30 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "noticed_storm",
-        about: "a spot_storm in which the clouds announce some evictions, 0, 30 or 120 s ahead",
-        plan: spot_storm::noticed_plan,
-        covers: spot_storm::NOTICED_COVERS,
+        description: "a spot_storm in which the clouds announce some evictions, 0, 30 or 120 s ahead",
+        plan: spot_storm::plan_with_notices,
+        required_coverage: spot_storm::NOTICES_REQUIRED_COVERAGE,
         play: |world| Box::pin(spot_storm::play(world)),
     },
     Scenario {
         name: "unique_pods",
-        about: "unique pods during faults of up to a minute: stopped, replaced, and none ever runs twice",
+        description: "faults of up to a minute: unique pods are stopped and replaced, and none ever runs twice",
         plan: unique_pods::plan,
-        covers: unique_pods::REQUIRED_COVERAGE,
+        required_coverage: unique_pods::REQUIRED_COVERAGE,
         play: |world| Box::pin(unique_pods::play(world)),
     },
     Scenario {
         name: "unique_over",
-        about: "unique pods during a recovery, or a restore from an older snapshot: none ever runs twice",
+        description: "unique pods during a recovery, or a restore from an older snapshot: none ever runs twice",
         plan: unique_over::plan,
-        covers: unique_over::REQUIRED_COVERAGE,
+        required_coverage: unique_over::REQUIRED_COVERAGE,
         play: |world| Box::pin(unique_over::play(world)),
     },
     Scenario {
         name: "evict_in_turn",
-        about: "ten machines; every 20 s a voter's machine vanishes; the quorum is never lost",
+        description: "ten machines; every 20 s a voter's machine vanishes; the quorum is never lost",
         plan: evict_in_turn::plan,
-        covers: &[
+        required_coverage: &[
             "fault: lose",
             "raft: election_won",
             "membership: joint change",
@@ -329,9 +333,9 @@ pub const ALL: &[Scenario] = &[
     },
     Scenario {
         name: "evict_in_turn_noticed",
-        about: "ten machines; every 20 s a voter's machine is terminated, 12 s after a notice, without an outage",
+        description: "ten machines; every 20 s a voter's machine is terminated, 12 s after a notice, without an outage",
         plan: evict_in_turn::plan,
-        covers: &[
+        required_coverage: &[
             "fault: notice",
             "fault: lose",
             "raft: election_won",
@@ -341,7 +345,7 @@ pub const ALL: &[Scenario] = &[
     },
 ];
 
-/// Finds a scenario by its name, in which hyphens are allowed.
+/// Finds a scenario by its name. The name may have hyphens instead of underscores.
 pub fn find(name: &str) -> Option<&'static Scenario> {
     let name = name.replace('-', "_");
     ALL.iter().find(|scenario| scenario.name == name)
@@ -353,23 +357,24 @@ impl Scenario {
         (self.plan)(seed)
     }
 
-    /// Runs the scenario's own part of a run.
+    /// Runs the scenario's own steps, without the final checks that all scenarios share.
     pub fn play(&self, world: World) -> LocalBoxFuture<'static, turmoil::Result> {
         (self.play)(world)
     }
 }
 
-/// Polls until the closure returns `Some`, in simulated time. The only timeout is the run's time limit.
-pub(crate) async fn until<T>(
+/// Polls until the closure returns `Some`, in simulated time. The only timeout is the run's time limit. `description`
+/// says what is awaited, for the trace and for the timeout's error.
+pub(crate) async fn wait_until<T>(
     world: &World,
     description: &str,
     mut poll: impl AsyncFnMut() -> Option<T>,
 ) -> T {
-    world.wait_for(description);
+    world.set_waiting_for(description);
     loop {
-        if let Some(found) = poll().await {
-            world.note(&format!("seen: {description}"));
-            return found;
+        if let Some(value) = poll().await {
+            world.trace_line(&format!("seen: {description}"));
+            return value;
         }
         tokio::time::sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }

@@ -1,7 +1,8 @@
-//! A Service keeps forwarding to its pods while a follower's machine vanishes and returns. Then the Service is scaled
-//! to one pod, whose machine is evicted: every request must succeed within a client's retries. Finally, without pods,
-//! the Service has no endpoints. The checkers (`checkers/services`, `checkers/policies`) verify in between that no node
-//! keeps wrong rules for long.
+//! A Service keeps forwarding to its pods while a follower's machine vanishes and returns. Then its Deployment is
+//! scaled to one pod, whose machine the cloud terminates after a notice. Every request must still succeed within three
+//! attempts. Finally the Deployment is scaled to zero, and the Service must have no endpoints. During the whole run,
+//! `checkers/services` and `checkers/policies` verify that no node keeps wrong forwarding or NetworkPolicy rules for
+//! long.
 
 use std::time::Duration;
 
@@ -10,19 +11,21 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::steps::{DEPLOYMENTS, all_running, deploy, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::checkers::services::has_route;
 use crate::world::{DriverAction, Plan, World};
 
-const PODS: usize = 6;
+const POD_COUNT: usize = 6;
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+/// How long the follower's machine stays away.
 const DOWNTIME_MS: (u64, u64) = (5_000, 40_000);
+/// Time from the cloud's notice to the termination of the machine.
 const NOTICE_PERIOD: Duration = Duration::from_secs(30);
 /// How long requests continue after the machine is gone.
 const OBSERVATION_TIME: Duration = Duration::from_secs(5);
 /// Maximum number of attempts for one request.
-const TRIES_MAX: u32 = 3;
+const ATTEMPTS_MAX: u32 = 3;
 /// Pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Time between two requests.
@@ -39,7 +42,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         pod_network: true,
-        ..Plan::of(seed, 3)
+        ..Plan::new(seed, 3)
     }
 }
 
@@ -48,31 +51,31 @@ pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&leader);
     create_service(&api).await?;
     isolate_pods(&world, &api).await?;
-    deploy(&world, &api, PODS).await?;
-    wait_for_endpoints(&world, PODS).await;
-    let followers = world.others(&leader);
-    let chosen = world.random_range(0..=followers.len() as u64 - 1);
-    let lost = &followers[usize::try_from(chosen).expect("the index is small")];
-    world.inflict(DriverAction::LoseMachine(lost.clone()));
+    deploy(&world, &api, POD_COUNT).await?;
+    wait_for_endpoints(&world, POD_COUNT).await;
+    let followers = world.other_machines(&leader);
+    let index = world.random_range(0..=followers.len() as u64 - 1);
+    let lost_machine = &followers[usize::try_from(index).expect("the index is small")];
+    world.ask_driver(DriverAction::LoseMachine(lost_machine.clone()));
     world.sleep_random(DOWNTIME_MS.0..=DOWNTIME_MS.1).await;
-    world.inflict(DriverAction::ReturnMachine(lost.clone()));
-    until(&world, "all pods running again", async || {
-        all_running(&world, &api, PODS).await
+    world.ask_driver(DriverAction::ReturnMachine(lost_machine.clone()));
+    wait_until(&world, "all pods running again", async || {
+        all_running(&world, &api, POD_COUNT).await
     })
     .await;
-    wait_for_endpoints(&world, PODS).await;
-    world.change_workload();
+    wait_for_endpoints(&world, POD_COUNT).await;
+    world.allow_container_stops_everywhere();
     scale(&world, &api, 1).await?;
-    evict_the_only_pod(&world).await?;
+    evict_machine_of_only_pod(&world).await?;
     let leader = wait_for_cluster(&world).await;
     scale(&world, &world.client(&leader), 0).await
 }
 
 async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
     let scale_patch = json!({ "spec": { "replicas": pods } });
-    let web = format!("{DEPLOYMENTS}/web");
-    api.patch(&web, Patch::Strategic, &scale_patch).await?;
-    until(world, "the other pods' end", async || {
+    let deployment_path = format!("{DEPLOYMENTS}/web");
+    api.patch(&deployment_path, Patch::Strategic, &scale_patch).await?;
+    wait_until(world, "the surplus pods to be removed", async || {
         all_running(world, api, pods).await
     })
     .await;
@@ -80,30 +83,31 @@ async fn scale(world: &World, api: &Client, pods: usize) -> turmoil::Result {
     Ok(())
 }
 
-/// Evicts the pod's machine while clients on the other machines use the Service. Then brings the machine back.
-async fn evict_the_only_pod(world: &World) -> turmoil::Result {
+/// Terminates the pod's machine after a notice, while clients on the other machines use the Service. Then brings the
+/// machine back.
+async fn evict_machine_of_only_pod(world: &World) -> turmoil::Result {
     let has_pod = |name: &&str| !world.machine(name).running_pods().is_empty();
-    let evicted = world.machines().find(has_pod).ok_or("no pod runs")?;
-    world.inflict(DriverAction::Announce(evicted.to_owned(), NOTICE_PERIOD));
-    send_requests(world, &world.others(evicted), NOTICE_PERIOD).await?;
-    world.inflict(DriverAction::LoseMachine(evicted.to_owned()));
-    send_requests(world, &world.others(evicted), OBSERVATION_TIME).await?;
-    world.inflict(DriverAction::ReturnMachine(evicted.to_owned()));
+    let evicted_machine = world.machines().find(has_pod).ok_or("no pod runs")?;
+    world.ask_driver(DriverAction::Announce(evicted_machine.to_owned(), NOTICE_PERIOD));
+    send_requests(world, &world.other_machines(evicted_machine), NOTICE_PERIOD).await?;
+    world.ask_driver(DriverAction::LoseMachine(evicted_machine.to_owned()));
+    send_requests(world, &world.other_machines(evicted_machine), OBSERVATION_TIME).await?;
+    world.ask_driver(DriverAction::ReturnMachine(evicted_machine.to_owned()));
     Ok(())
 }
 
-/// Sends requests from `nodes` for `duration`. Fails if a request is still unanswered after [`TRIES_MAX`] attempts.
+/// Sends requests from `nodes` for `duration`. Fails if a request is still unanswered after [`ATTEMPTS_MAX`] attempts.
 async fn send_requests(world: &World, nodes: &[String], duration: Duration) -> turmoil::Result {
     let end = world.elapsed() + duration;
     while world.elapsed() < end {
         for node in nodes {
             world.count(REQUESTS_COUNTER, 1);
-            let mut tries = 1;
+            let mut attempts = 1;
             while !is_answered(world, node) {
-                if tries == TRIES_MAX {
-                    return Err(format!("a request from {node} failed {tries} times").into());
+                if attempts == ATTEMPTS_MAX {
+                    return Err(format!("a request from {node} failed {attempts} times").into());
                 }
-                tries += 1;
+                attempts += 1;
                 world.count("services: requests tried again", 1);
                 sleep(RETRY_DELAY).await;
             }
@@ -113,13 +117,13 @@ async fn send_requests(world: &World, nodes: &[String], duration: Duration) -> t
     Ok(())
 }
 
-/// Whether a connection from a node to the Service is answered, whichever endpoint it gets.
+/// Whether a connection from a node to the Service would be answered, no matter which endpoint the node picks.
 fn is_answered(world: &World, node: &str) -> bool {
     let endpoints = world.machine(node).endpoints();
     let is_serving = |pod| {
         world
             .machines()
-            .any(|name| world.machine(name).answers_at(pod))
+            .any(|name| world.machine(name).has_running_pod_at(pod))
     };
     !endpoints.is_empty()
         && endpoints
@@ -129,13 +133,13 @@ fn is_answered(world: &World, node: &str) -> bool {
 
 /// Creates a NetworkPolicy that lets only nodes connect to pods, and waits until all machines have it.
 pub(super) async fn isolate_pods(world: &World, api: &Client) -> turmoil::Result {
-    let from = json!([{ "ipBlock": { "cidr": "192.0.2.0/24" } }, { "podSelector": { "matchLabels": { "app": "other" } } }]);
+    let allowed_sources = json!([{ "ipBlock": { "cidr": "192.0.2.0/24" } }, { "podSelector": { "matchLabels": { "app": "other" } } }]);
     let policy = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": { "name": "apart" },
-        "spec": { "podSelector": {}, "ingress": [{ "from": from }] },
+        "spec": { "podSelector": {}, "ingress": [{ "from": allowed_sources }] },
     });
     api.post(POLICIES, &policy).await?;
-    until(world, "the policy on all machines", async || {
+    wait_until(world, "the policy on all machines", async || {
         let has_rules = |name| {
             world
                 .machine(name)
@@ -159,7 +163,7 @@ pub(super) async fn create_service(api: &Client) -> turmoil::Result {
 
 /// Waits until every machine sends connections to exactly `pods` pods.
 async fn wait_for_endpoints(world: &World, pods: usize) {
-    until(world, "the Service on all machines", async || {
+    wait_until(world, "the Service on all machines", async || {
         let mut machines = world.machines();
         let is_complete = machines.all(|name| world.machine(name).endpoints().len() == pods);
         is_complete.then_some(())

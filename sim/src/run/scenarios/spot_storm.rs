@@ -1,6 +1,6 @@
-//! One minute of typical faults of Spot machines: five to ten machines vanish, return, restart, are cut off in one or
-//! both directions, are slow, are paused or get a wrong time, alone and in groups. The faults never disable a majority
-//! of the current voters.
+//! A storm: one minute of the typical faults of Spot machines, in a cluster of five to ten machines. Machines vanish,
+//! return, restart, are cut off in one or both directions, are slow, are paused or get a wrong clock. The faults hit
+//! single machines and groups. The faults never disable a majority of the current voters.
 //!
 //! The scenario has no checks of its own; all checks are in `checkers` and `settle.rs`.
 
@@ -13,19 +13,20 @@ use rand::{Rng, SeedableRng};
 
 use super::services::{create_service, isolate_pods};
 use super::steps::{all_running, deploy, leader, wait_for_cluster};
-use super::until;
-use crate::world::faults::draw::{Shape, draw};
-use crate::world::{Plan, Storm, World};
+use super::wait_until;
+use crate::world::faults::draw::{ScheduleShape, draw};
+use crate::world::{Plan, StormPhase, World};
 
-const PODS: usize = 6;
+const POD_COUNT: usize = 6;
+/// Minimum and maximum number of machines.
 const MACHINES: (u64, u64) = (5, 10);
 /// Time limit of a run. Forming the cluster takes at most 20 s. The faults take a minute, and at most half a minute
 /// more to end. Then the cluster has a minute to regain all members, and the pods another minute to run.
 const TIME_LIMIT: Duration = Duration::from_secs(300);
-/// Selects a separate random stream for the size limits that [`maybe_shrink_bounds`] draws.
-const BOUNDS_STREAM: u64 = 0xb0d5_5a11;
-/// The limit on uncommitted bytes in runs with small bounds: many times what a storm's clients and controllers have in
-/// flight.
+/// An arbitrary number that is mixed into the seed, so that [`maybe_shrink_limits`] gets its own random numbers.
+const LIMITS_SEED_SALT: u64 = 0xb0d5_5a11;
+/// The limit on uncommitted bytes in runs with small limits. It is many times larger than the writes that clients and
+/// controllers have in flight.
 const UNCOMMITTED_BYTES_MAX: usize = 64 << 10;
 
 /// Coverage counters that must not be zero after a batch of runs.
@@ -66,7 +67,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 ];
 
 /// Like [`REQUIRED_COVERAGE`], for a batch with termination notices.
-pub(super) const NOTICED_COVERS: &[&str] = &[
+pub(super) const NOTICES_REQUIRED_COVERAGE: &[&str] = &[
     "fault: notice",
     "fault: lose",
     "notice: to leader",
@@ -84,7 +85,7 @@ pub(super) const NOTICED_COVERS: &[&str] = &[
 ];
 
 /// Like [`REQUIRED_COVERAGE`], for a batch with a pod network.
-pub(super) const NETWORK_COVERS: &[&str] = &[
+pub(super) const NETWORK_REQUIRED_COVERAGE: &[&str] = &[
     "fault: lose",
     "fault: restart",
     "fault: cut-off",
@@ -94,7 +95,7 @@ pub(super) const NETWORK_COVERS: &[&str] = &[
 ];
 
 /// The same storm on machines with a pod network.
-pub(super) fn network_plan(seed: u64) -> Plan {
+pub(super) fn plan_with_pod_network(seed: u64) -> Plan {
     Plan {
         pod_network: true,
         ..plan(seed)
@@ -102,23 +103,23 @@ pub(super) fn network_plan(seed: u64) -> Plan {
 }
 
 pub(super) fn plan(seed: u64) -> Plan {
-    maybe_shrink_bounds(storm_plan(seed, Shape::storm, TIME_LIMIT))
+    maybe_shrink_limits(storm_plan(seed, ScheduleShape::storm, TIME_LIMIT))
 }
 
 /// The same storm with termination notices, which may come two minutes ahead.
-pub(super) fn noticed_plan(seed: u64) -> Plan {
-    let limit = TIME_LIMIT + Duration::from_secs(120);
-    maybe_shrink_bounds(storm_plan(seed, Shape::noticed, limit))
+pub(super) fn plan_with_notices(seed: u64) -> Plan {
+    let time_limit = TIME_LIMIT + Duration::from_secs(120);
+    maybe_shrink_limits(storm_plan(seed, ScheduleShape::storm_with_notices, time_limit))
 }
 
-fn storm_plan(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
-    // Neighbouring seeds differ in size, so that even a small batch has clusters of all sizes.
+fn storm_plan(seed: u64, shape: fn(u8) -> ScheduleShape, time_limit: Duration) -> Plan {
+    // Consecutive seeds get different numbers of machines, so that even a small batch has clusters of all sizes.
     let machines = MACHINES.0 + seed % (MACHINES.1 - MACHINES.0 + 1);
     let shape = shape(u8::try_from(machines).expect("the count is at most ten"));
     Plan {
-        limit,
+        time_limit,
         schedule: draw(seed, &shape),
-        ..Plan::of(
+        ..Plan::new(
             seed,
             usize::try_from(machines).expect("the count is at most ten"),
         )
@@ -126,10 +127,10 @@ fn storm_plan(seed: u64, shape: fn(u8) -> Shape, limit: Duration) -> Plan {
 }
 
 /// For half of the seeds, makes the Raft log and the watch history so small that the thousand writes of a storm
-/// overflow them many times. The other seeds use the default limits. The limits come from a separate random stream, so
-/// the seed's other random choices do not change.
-fn maybe_shrink_bounds(plan: Plan) -> Plan {
-    let mut rng = StdRng::seed_from_u64(plan.seed ^ BOUNDS_STREAM);
+/// overflow them many times. The other seeds use the default limits. The limits come from a separate random generator,
+/// so the seed's other random choices do not change.
+fn maybe_shrink_limits(plan: Plan) -> Plan {
+    let mut rng = StdRng::seed_from_u64(plan.seed ^ LIMITS_SEED_SALT);
     if rng.random::<bool>() {
         return plan;
     }
@@ -159,15 +160,15 @@ pub(super) async fn play(world: World) -> turmoil::Result {
         create_service(&api).await?;
         isolate_pods(&world, &api).await?;
     }
-    deploy(&world, &api, PODS).await?;
+    deploy(&world, &api, POD_COUNT).await?;
     world.start_faults();
-    until(&world, "the storm's end", async || {
-        (world.storm() == Storm::Over).then_some(())
+    wait_until(&world, "the storm's end", async || {
+        (world.storm() == StormPhase::Over).then_some(())
     })
     .await;
-    until(&world, "all pods running again", async || {
+    wait_until(&world, "all pods running again", async || {
         let leader = leader(&world)?;
-        all_running(&world, &world.client(&leader), PODS).await
+        all_running(&world, &world.client(&leader), POD_COUNT).await
     })
     .await;
     Ok(())

@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 
 use super::steps::{PODS, all_running, leader};
-use super::until;
-use crate::clients::random_machine;
+use super::wait_until;
+use crate::clients::random_client;
 use crate::world::World;
 
 /// Number of unique pods that the StatefulSet keeps.
@@ -14,8 +14,8 @@ const STATEFUL_SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
 
 /// Creates the StatefulSet `db`.
 pub async fn create_stateful_set(world: &World) {
-    until(world, "a StatefulSet", async || {
-        let (api, _) = random_machine(world);
+    wait_until(world, "a StatefulSet", async || {
+        let (api, _) = random_client(world);
         // If an earlier response was lost, the StatefulSet already exists.
         let _ = api.post(STATEFUL_SETS, &stateful_set()).await;
         api.get(&format!("{STATEFUL_SETS}/db")).await.ok()
@@ -23,11 +23,11 @@ pub async fn create_stateful_set(world: &World) {
     .await;
 }
 
-/// Waits until each unique pod runs exactly once, and `others` other pods run.
-pub async fn wait_for_all_pods(world: &World, others: usize) {
-    until(world, "all pods running, each once", async || {
+/// Waits until each unique pod runs exactly once, and exactly `other_pods` ordinary pods run.
+pub async fn wait_for_all_pods(world: &World, other_pods: usize) {
+    wait_until(world, "all pods running, each once", async || {
         let leader = leader(world)?;
-        all_running(world, &world.client(&leader), UNIQUE_PODS + others).await
+        all_running(world, &world.client(&leader), UNIQUE_PODS + other_pods).await
     })
     .await;
 }
@@ -40,15 +40,15 @@ pub fn random_pod_name(world: &World) -> String {
 /// Acts as the user: deletes a random unique pod through any node.
 pub async fn delete_random_pod(world: &World) {
     let name = random_pod_name(world);
-    let (api, _) = random_machine(world);
+    let (api, _) = random_client(world);
     // It does not matter whether the pod existed.
     if api.delete(&format!("{PODS}/{name}")).await.is_ok() {
-        world.note(&format!("the user deletes {name}"));
+        world.trace_line(&format!("the user deletes {name}"));
         world.count("client: unique pod deleted", 1);
     }
 }
 
-/// A StatefulSet whose pods do not wait for each other, so that many move at the same time.
+/// A StatefulSet whose pods do not wait for each other, so that several can move to other nodes at the same time.
 fn stateful_set() -> Value {
     let labels = json!({ "app": "db" });
     json!({

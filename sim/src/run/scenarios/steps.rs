@@ -1,4 +1,5 @@
-//! Steps and queries that several scenarios share. They use the Kubernetes API or the nodes' published state.
+//! Steps and queries that several scenarios share. They use the Kubernetes API, or read the nodes' in-memory state
+//! (`ClusterView`) directly.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,7 +7,7 @@ use std::time::Duration;
 use kagero::cli::client::{Client, ClientError};
 use serde_json::{Value, json};
 
-use super::until;
+use super::wait_until;
 use crate::world::{DriverAction, World};
 
 /// API path of the Deployments.
@@ -16,11 +17,11 @@ pub const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/default/replicasets";
 /// API path of the pods.
 pub const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// The node that leads and has a complete view; `None` if several nodes claim to lead.
+/// The name of the leader; `None` unless exactly one node claims to lead.
 pub fn leader(world: &World) -> Option<String> {
     let mut leaders = Vec::new();
-    world.for_each_cluster_view(|name, published, _| {
-        if published.soft_state.leads {
+    world.for_each_cluster_view(|name, view, _| {
+        if view.soft_state.leads {
             leaders.push(name.to_owned());
         }
     });
@@ -29,31 +30,31 @@ pub fn leader(world: &World) -> Option<String> {
 
 /// Reads the Raft configuration of `node`. Returns the machines of the living voters, and the total number of voters.
 pub fn living_voters(world: &World, node: &str) -> Option<(Vec<String>, usize)> {
-    let published = world.cluster_views();
-    let voters = &published.get(node)?.soft_state.configuration.voters;
+    let views = world.cluster_views();
+    let voters = &views.get(node)?.soft_state.configuration.voters;
     let living = world.incarnations().into_iter();
     let living = living.filter(|(_, id)| voters.contains(id));
     Some((living.map(|(name, _)| name).collect(), voters.len()))
 }
 
-/// Waits until there is a leader and the default namespace; returns the leader.
+/// Waits until there is a leader, all nodes are Ready, and the default namespace exists. Returns the leader's name.
 pub async fn wait_for_cluster(world: &World) -> String {
-    until(world, "a formed cluster", async || {
+    wait_until(world, "a formed cluster", async || {
         let leader = leader(world)?;
         let api = world.client(&leader);
-        let nodes = ready_nodes(&api).await.len();
+        let ready_count = ready_nodes(&api).await.len();
         let namespace = api.get("/api/v1/namespaces/default").await;
-        (namespace.is_ok() && nodes == world.plan().nodes).then_some(leader)
+        (namespace.is_ok() && ready_count == world.plan().machine_count).then_some(leader)
     })
     .await
 }
 
-/// Makes `machines` vanish at once. If `is_first_alive` is true, the first machine is only cut off.
-pub fn lose(world: &World, machines: &[String], is_first_alive: bool) {
-    world.measure_disaster();
-    for (at, name) in machines.iter().enumerate() {
-        world.allow_container_ends(name);
-        world.inflict(if is_first_alive && at == 0 {
+/// Makes `machines` vanish at once. If `is_first_only_cut_off` is true, the first machine is only cut off.
+pub fn lose_machines(world: &World, machines: &[String], is_first_only_cut_off: bool) {
+    world.record_disaster();
+    for (index, name) in machines.iter().enumerate() {
+        world.allow_container_stops(name);
+        world.ask_driver(if is_first_only_cut_off && index == 0 {
             DriverAction::CutOff(name.clone())
         } else {
             DriverAction::LoseMachine(name.clone())
@@ -61,10 +62,10 @@ pub fn lose(world: &World, machines: &[String], is_first_alive: bool) {
     }
 }
 
-/// Brings back the machines that [`lose`] removed or cut off.
-pub fn bring_back(world: &World, machines: &[String], is_first_alive: bool) {
-    for (at, name) in machines.iter().enumerate() {
-        world.inflict(if is_first_alive && at == 0 {
+/// Brings back the machines that [`lose_machines`] removed or cut off. Pass the same arguments as to [`lose_machines`].
+pub fn bring_machines_back(world: &World, machines: &[String], is_first_only_cut_off: bool) {
+    for (index, name) in machines.iter().enumerate() {
+        world.ask_driver(if is_first_only_cut_off && index == 0 {
             DriverAction::Heal(name.clone())
         } else {
             DriverAction::ReturnMachine(name.clone())
@@ -82,25 +83,26 @@ pub async fn request_recovery(world: &World, node: &str, request: Value) -> Resu
     answer.map_err(|error| error.to_string())
 }
 
-/// Acts as the operator: declares these machines dead and confirms the plan. The time of a recovery is measured from
-/// the confirmation. Fails unless the cluster is recovered from the log of `node`.
-pub async fn recover(world: &World, node: &str, dead: &[String]) -> Result<(), String> {
+/// Acts as the operator: declares the machines in `dead` dead, and confirms the recovery plan that the node proposes.
+/// The time of a recovery is measured from the confirmation. Fails unless the cluster is recovered from the log of
+/// `node`.
+pub async fn recover_as_operator(world: &World, node: &str, dead: &[String]) -> Result<(), String> {
     let plan = request_recovery(world, node, json!({ "dead": dead })).await?;
-    let confirmed = json!({ "dead": dead, "confirm": plan["confirm"] });
-    world.measure_recovery();
-    let recovered = request_recovery(world, node, confirmed).await?;
-    if recovered["record"]["winner"] == node {
+    let confirmation = json!({ "dead": dead, "confirm": plan["confirm"] });
+    world.start_measuring_recovery();
+    let response = request_recovery(world, node, confirmation).await?;
+    if response["record"]["winner"] == node {
         return Ok(());
     }
-    let violation = format!("another log won: {recovered}");
-    world.report_broken(violation.clone());
+    let violation = format!("the cluster was recovered from another node's log: {response}");
+    world.report_violation(violation.clone());
     Err(violation)
 }
 
 /// Waits for a leader other than `old_leader`.
 pub async fn wait_for_new_leader(world: &World, old_leader: &str) -> String {
-    until(world, "another leader", async || {
-        leader(world).filter(|found| found != old_leader)
+    wait_until(world, "another leader", async || {
+        leader(world).filter(|name| name != old_leader)
     })
     .await
 }
@@ -134,22 +136,23 @@ pub const MAX_SURGE: usize = 1;
 /// Creates the Deployment and waits until all its pods run.
 pub async fn deploy(world: &World, api: &Client, replicas: usize) -> turmoil::Result {
     api.post(DEPLOYMENTS, &deployment(replicas)).await?;
-    until(world, "all pods running", async || {
+    wait_until(world, "all pods running", async || {
         all_running(world, api, replicas).await
     })
     .await;
     Ok(())
 }
 
-/// Returns `Some` if exactly `wanted` pods exist and all of them run. The API and the machines must agree on this.
+/// Returns `Some` if exactly `wanted` pods exist and all of them run. The API and the machines' container runtimes must
+/// both show this.
 pub async fn all_running(world: &World, api: &Client, wanted: usize) -> Option<()> {
     let pods = pods(api).await.ok()?;
     let running = pods.iter().filter(|pod| is_running(pod)).count();
     let machines = world.machines();
-    let on_machines: usize = machines
+    let running_on_machines: usize = machines
         .map(|name| world.machine(name).running_pods().len())
         .sum();
-    (pods.len() == wanted && running == wanted && on_machines == wanted).then_some(())
+    (pods.len() == wanted && running == wanted && running_on_machines == wanted).then_some(())
 }
 
 /// Whether a pod runs and is not being deleted.
@@ -164,18 +167,18 @@ pub fn is_ready(pod: &Value) -> bool {
 
 /// All pods of the default namespace.
 pub async fn pods(api: &Client) -> Result<Vec<Value>, ClientError> {
-    items(api, PODS).await
+    list_items(api, PODS).await
 }
 
-/// The items of a list.
-pub async fn items(api: &Client, path: &str) -> Result<Vec<Value>, ClientError> {
+/// Lists the objects at an API path.
+pub async fn list_items(api: &Client, path: &str) -> Result<Vec<Value>, ClientError> {
     let list = api.get(path).await?;
     Ok(list["items"].as_array().cloned().unwrap_or_default())
 }
 
 /// Names of the nodes that are Ready; none if the API does not answer.
 pub async fn ready_nodes(api: &Client) -> Vec<String> {
-    let nodes = items(api, "/api/v1/nodes").await.unwrap_or_default();
+    let nodes = list_items(api, "/api/v1/nodes").await.unwrap_or_default();
     let ready = nodes.iter().filter(|node| has_condition(node, "Ready"));
     let name = |node: &Value| node["metadata"]["name"].as_str().map(str::to_owned);
     ready.filter_map(name).collect()
@@ -189,7 +192,7 @@ pub async fn member_roles(api: &Client) -> Option<BTreeMap<String, String>> {
     Some(members.iter().filter_map(role).collect())
 }
 
-/// Names of the nodes whose member has one of these roles.
+/// Names of the nodes that have one of these Raft roles: `leader`, `voter` or `learner` (a standby).
 pub async fn nodes_in_role(api: &Client, roles: &[&str]) -> Option<Vec<String>> {
     let members = members(api).await?;
     let has_role = |member: &&Value| roles.iter().any(|role| member["role"] == *role);

@@ -1,9 +1,9 @@
-//! A minute of all kinds of faults, with real TLS on every connection. Five machines have the cluster's secret. Two
-//! have only a join token, and keep sending forged statuses for the pods of other nodes.
+//! A storm (a minute of random faults), with real TLS on every connection. Five machines have the cluster's secret. The
+//! other two are workers that have only a join token. They keep sending forged statuses for the pods of other nodes.
 //!
 //! A user is revoked before the faults. Within 5 s the user's watches must end, and no node may serve the user again,
-//! not even a node that starts empty. After the faults a worker is revoked. Within 5 s it must no longer be a node of
-//! the cluster, and it must not be able to join again.
+//! not even a node that starts empty. After the faults a worker is revoked. Within 5 s the worker's Node must be gone,
+//! and the worker must not be able to join again.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::steps::{PODS, all_running, deploy, leader, wait_for_cluster};
-use super::until;
+use super::wait_until;
 use crate::checkers::forged;
 use crate::world::edges::credentials;
-use crate::world::faults::draw::{Shape, draw};
-use crate::world::{API_PORT, CLIENT, DriverAction, Plan, Storm, World};
+use crate::world::faults::draw::{ScheduleShape, draw};
+use crate::world::{API_PORT, CLIENT_HOST, DriverAction, Plan, StormPhase, World};
 
 const MACHINES: u8 = 7;
 const WORKERS: usize = 2;
-const REPLICAS: usize = 7;
+const POD_COUNT: usize = 7;
 /// The time within which `kagero revoke` promises to take effect.
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
@@ -42,33 +42,33 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
 pub(super) fn plan(seed: u64) -> Plan {
     Plan {
         tls_workers: Some(WORKERS),
-        limit: Duration::from_secs(360),
-        client_pause: 3,
-        schedule: draw(seed, &Shape::storm(MACHINES)),
-        ..Plan::of(seed, MACHINES.into())
+        time_limit: Duration::from_secs(360),
+        client_pause_factor: 3,
+        schedule: draw(seed, &ScheduleShape::storm(MACHINES)),
+        ..Plan::new(seed, MACHINES.into())
     }
 }
 
 pub(super) async fn play(world: World) -> turmoil::Result {
     let api = world.client(&wait_for_cluster(&world).await);
-    let mut checks = vec![tokio::task::spawn_local(check_for_forgeries(world.clone()))];
-    deploy(&world, &api, REPLICAS).await?;
-    for revoked in revoke_user(&world, &api).await? {
-        checks.push(tokio::task::spawn_local(retry_as_revoked_user(
+    let mut check_tasks = vec![tokio::task::spawn_local(check_for_forgeries(world.clone()))];
+    deploy(&world, &api, POD_COUNT).await?;
+    for revoked_client in revoke_user(&world, &api).await? {
+        check_tasks.push(tokio::task::spawn_local(retry_as_revoked_user(
             world.clone(),
-            revoked,
+            revoked_client,
         )));
     }
     world.start_faults();
-    let api = until(&world, "all pods running after the storm", async || {
-        let leader = leader(&world).filter(|_| world.storm() == Storm::Over)?;
+    let api = wait_until(&world, "all pods running after the storm", async || {
+        let leader = leader(&world).filter(|_| world.storm() == StormPhase::Over)?;
         let api = world.client(&leader);
-        all_running(&world, &api, REPLICAS).await.map(|()| api)
+        all_running(&world, &api, POD_COUNT).await.map(|()| api)
     })
     .await;
     revoke_worker(&world, &api).await?;
-    for check in checks {
-        check.abort();
+    for task in check_tasks {
+        task.abort();
     }
     Ok(())
 }
@@ -82,13 +82,13 @@ async fn revoke_user(world: &World, api: &Client) -> turmoil::Result<Vec<Client>
         "subjects": [{ "apiGroup": group, "kind": "User", "name": "alice" }],
     });
     api.post(BINDINGS, &binding).await?;
-    let alice = credentials::user(Rc::new(world.network(CLIENT)), "alice", &[]);
-    let client = |node| Client::new(alice.clone(), format!("{node}:{API_PORT}"));
-    let clients: Vec<_> = world.machines().map(client).collect();
+    let alice_network = credentials::user_network(Rc::new(world.network(CLIENT_HOST)), "alice", &[]);
+    let client_for = |node| Client::new(alice_network.clone(), format!("{node}:{API_PORT}"));
+    let clients: Vec<_> = world.machines().map(client_for).collect();
     let (path, mut watches) = (format!("{PODS}?watch=true"), Vec::new());
     for client in &clients {
         watches.push(
-            until(world, "the user's watch", async || {
+            wait_until(world, "the user's watch", async || {
                 client.watch(&path).await.ok()
             })
             .await,
@@ -121,7 +121,7 @@ async fn is_open(mut watch: Lines) -> bool {
 async fn retry_as_revoked_user(world: World, client: Client) {
     loop {
         match client.get(&format!("{PODS}?resourceVersion=0")).await {
-            Ok(_) => world.report_broken(format!("{} served a revoked user", client.address())),
+            Ok(_) => world.report_violation(format!("{} served a revoked user", client.address())),
             Err(error) => world.count(REFUSED_COUNTER, (error.code() == Some(401)).into()),
         }
         world.sleep_random(0..=2_000).await;
@@ -130,37 +130,37 @@ async fn retry_as_revoked_user(world: World, client: Client) {
 
 /// Revokes a worker, checks that the worker cannot rejoin by restarting, and then lifts the revocation.
 async fn revoke_worker(world: &World, api: &Client) -> turmoil::Result {
-    let worker = world.plan().workers().remove(0);
-    let node = format!("/api/v1/nodes/{worker}");
-    let revocations = format!("{CONFIG_MAPS}/kagero-revoked");
-    let revoke = async |nodes: &str| {
+    let worker = world.plan().tls_worker_names().remove(0);
+    let node_path = format!("/api/v1/nodes/{worker}");
+    let revocations_path = format!("{CONFIG_MAPS}/kagero-revoked");
+    let set_revoked_nodes = async |nodes: &str| {
         let change = json!({ "data": { "nodes": nodes } });
-        api.patch(&revocations, Patch::Merge, &change).await
+        api.patch(&revocations_path, Patch::Merge, &change).await
     };
-    api.get(&node).await?;
-    world.change_workload();
-    revoke(&worker).await?;
+    api.get(&node_path).await?;
+    world.allow_container_stops_everywhere();
+    set_revoked_nodes(&worker).await?;
     for when in ["after it was revoked", "after its restart"] {
         sleep(REVOCATION_TIMEOUT).await;
-        if api.get(&node).await.err().and_then(|error| error.code()) != Some(404) {
+        if api.get(&node_path).await.err().and_then(|error| error.code()) != Some(404) {
             return Err(format!("{worker} is still a node 5 s {when}").into());
         }
-        world.inflict(DriverAction::RestartProcess(worker.clone()));
+        world.ask_driver(DriverAction::RestartProcess(worker.clone()));
     }
-    revoke("").await?;
+    set_revoked_nodes("").await?;
     Ok(())
 }
 
 /// Checks each new state of the leader for forged data.
 async fn check_for_forgeries(world: World) {
-    let mut before = kagero::store::Store::new().view();
+    let mut previous_view = kagero::store::Store::new().view();
     loop {
-        if let Some(published) = leader(&world).and_then(|name| world.cluster_views().remove(&name))
+        if let Some(leader_state) = leader(&world).and_then(|name| world.cluster_views().remove(&name))
         {
-            if let Err(forgery) = forged::check(&before, &published.view) {
-                world.report_broken(forgery.to_string());
+            if let Err(forgery) = forged::check(&previous_view, &leader_state.view) {
+                world.report_violation(forgery.to_string());
             }
-            before = published.view;
+            previous_view = leader_state.view;
         }
         sleep(Duration::from_millis(50)).await;
     }

@@ -1,7 +1,7 @@
-//! Unique pods while a new epoch begins. In half of the runs a majority is lost and an operator recovers the cluster;
-//! one of the machines that the operator declares dead may still run, cut off. In the other half all processes with a
-//! replica die at once, and the cluster restores a snapshot. The snapshot does not have the pods' latest nodes, and a
-//! worker that still runs some of the pods is cut off.
+//! Tests unique pods across a change of epochs. In half of the runs a majority is lost and an operator recovers the
+//! cluster; one of the machines that the operator declares dead may only be cut off, and still run. In the other half
+//! all processes with a replica die at once, and the cluster restores a snapshot. Some pods may have moved to other
+//! nodes since that snapshot. A worker that may still run some of the pods is cut off.
 //!
 //! `checkers/unique.rs` checks that no pod ever runs twice; `majority_lost.rs` and `everything_lost.rs` test recovery
 //! and restore themselves. This scenario checks that every unique pod runs again in the end, exactly once.
@@ -12,17 +12,23 @@ use kagero::store::Revision;
 
 use super::everything_lost::{newest_snapshot, wait_for_restore};
 use super::stateful::{create_stateful_set, delete_random_pod, wait_for_all_pods};
-use super::steps::{bring_back, deploy, leader, lose, nodes_in_role, recover, wait_for_cluster};
-use super::until;
+use super::steps::{bring_machines_back, deploy, leader, lose_machines, nodes_in_role, recover_as_operator, wait_for_cluster};
+use super::wait_until;
 use crate::world::{DriverAction, Plan, World};
+
+const RECOVERED: &str = "unique: recovery";
+const RECOVERED_WITH_LIVE_MACHINE: &str =
+    "unique: recovery while a machine declared dead still runs";
+const RESTORED: &str = "unique: restore";
+const RESTORED_OLD_PLACEMENTS: &str = "unique: restore of a state with other nodes of the pods";
 
 /// Coverage counters that must not be zero after a batch of runs.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "client: unique pod deleted",
-    "unique: recovery",
-    "unique: recovery while a machine declared dead still runs",
-    "unique: restore",
-    "unique: restore of a state with other nodes of the pods",
+    RECOVERED,
+    RECOVERED_WITH_LIVE_MACHINE,
+    RESTORED,
+    RESTORED_OLD_PLACEMENTS,
     "unique: stopped for want of a lease",
     "unique: replaced after its node had stopped it",
     "unique: replaced after its machine was lost",
@@ -32,12 +38,16 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "cluster: epoch begun",
 ];
 
-/// Number of ordinary pods: one for each machine. So every machine has the image, and can run a recreated unique pod.
-const OTHER_PODS: usize = MACHINES.1;
-/// Number of machines. With three, all vote, so losing two loses the majority. With seven, two have no replica.
-const MACHINES: (usize, usize) = (3, 7);
-/// Time limit of a run. It allows for forming the cluster and a first snapshot, a minute until all machines are back,
-/// the leader's wait of 30 s and the pods' restart, and a minute until the cluster is complete and quiet.
+/// Number of ordinary pods: one for each machine of the larger cluster. Every machine then has the image, and can run a
+/// recreated unique pod.
+const OTHER_PODS: usize = RESTORE_MACHINES;
+/// Number of machines in a run with a recovery. All three vote, so the loss of two is the loss of a majority.
+const RECOVERY_MACHINES: usize = 3;
+/// Number of machines in a run with a restore. Two of the seven are workers.
+const RESTORE_MACHINES: usize = 7;
+/// Time limit of a run. The cluster must form and save a snapshot. All machines are back within a minute after their
+/// loss. The leader waits 30 s before it replaces unique pods, and the pods must start. Then the cluster has a minute
+/// to settle.
 const TIME_LIMIT: Duration = Duration::from_secs(420);
 /// Time between two snapshots.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
@@ -50,20 +60,20 @@ const ALONE_MS: (u64, u64) = (0, 45_000);
 const CUT_OFF_MS: (u64, u64) = (0, 30_000);
 /// Pause between two deletions by the user.
 const DELETE_DELAY_MS: (u64, u64) = (0, 4_000);
-/// Number of deletions before the loss.
+/// Minimum and maximum number of pod deletions before the machines are lost.
 const DELETIONS: (u64, u64) = (1, 6);
 
 pub(super) fn plan(seed: u64) -> Plan {
     let should_restore = seed.is_multiple_of(2);
     Plan {
-        limit: TIME_LIMIT,
+        time_limit: TIME_LIMIT,
         snapshot_interval: should_restore.then_some(SNAPSHOT_INTERVAL),
-        ..Plan::of(
+        ..Plan::new(
             seed,
             if should_restore {
-                MACHINES.1
+                RESTORE_MACHINES
             } else {
-                MACHINES.0
+                RECOVERY_MACHINES
             },
         )
     }
@@ -84,79 +94,79 @@ pub(super) async fn play(world: World) -> turmoil::Result {
 }
 
 async fn lose_majority(world: &World) -> turmoil::Result {
-    // Some deleted pods may still be on their way to a node when the machines are lost.
+    // Some of the deleted pods may not run again yet when the machines are lost.
     delete_random_pods(world).await;
-    let survivor = until(world, "one leader", async || leader(world)).await;
-    let others = world.others(&survivor);
-    let is_first_alive = world.random_range(0..=1) == 1;
-    lose(world, &others, is_first_alive);
+    let survivor = wait_until(world, "one leader", async || leader(world)).await;
+    let others = world.other_machines(&survivor);
+    let is_first_only_cut_off = world.random_range(0..=1) == 1;
+    lose_machines(world, &others, is_first_only_cut_off);
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
     // The survivor may need some seconds to notice that there is no leader.
-    until(world, "a recovery", async || {
-        recover(world, &survivor, &others).await.ok()
+    wait_until(world, "a recovery", async || {
+        recover_as_operator(world, &survivor, &others).await.ok()
     })
     .await;
     world.sleep_random(ALONE_MS.0..=ALONE_MS.1).await;
-    bring_back(world, &others, is_first_alive);
-    world.count(REQUIRED_COVERAGE[1], 1);
-    world.count(REQUIRED_COVERAGE[2], u64::from(is_first_alive));
+    bring_machines_back(world, &others, is_first_only_cut_off);
+    world.count(RECOVERED, 1);
+    world.count(RECOVERED_WITH_LIVE_MACHINE, u64::from(is_first_only_cut_off));
     Ok(())
 }
 
 async fn lose_everything(world: &World) -> turmoil::Result {
-    let running_revision = world
+    let revision_with_pods = world
         .cluster_views()
         .values()
-        .map(|published| published.view.revision())
+        .map(|state| state.view.revision())
         .max();
-    until(world, "a snapshot with the running pods", async || {
-        (Some(newest_snapshot(world)?.1.revision) >= running_revision).then_some(())
+    wait_until(world, "a snapshot with the running pods", async || {
+        (Some(newest_snapshot(world)?.1.revision) >= revision_with_pods).then_some(())
     })
     .await;
-    let placements = current_placements(world);
+    let old_placements = current_placements(world);
     delete_random_pods(world).await;
-    let has_moved = current_placements(world) != placements;
+    let has_moved = current_placements(world) != old_placements;
     let cut_off_worker = cut_off_a_worker(world).await;
-    for name in world.others(&cut_off_worker) {
-        world.inflict(DriverAction::RestartProcess(name));
+    for name in world.other_machines(&cut_off_worker) {
+        world.ask_driver(DriverAction::RestartProcess(name));
     }
-    world.measure_disaster();
-    world.measure_recovery();
+    world.record_disaster();
+    world.start_measuring_recovery();
     let record = wait_for_restore(world).await;
     let revision = record["revision"]
         .as_u64()
         .ok_or("the restore has no revision")?;
-    world.acknowledged().excuse(revision, EPOCH_1_START);
+    world.acknowledged().allow_loss_between(revision, EPOCH_1_START);
     world.sleep_random(CUT_OFF_MS.0..=CUT_OFF_MS.1).await;
-    world.inflict(DriverAction::Heal(cut_off_worker));
-    world.count(REQUIRED_COVERAGE[3], 1);
-    world.count(REQUIRED_COVERAGE[4], u64::from(has_moved));
+    world.ask_driver(DriverAction::Heal(cut_off_worker));
+    world.count(RESTORED, 1);
+    world.count(RESTORED_OLD_PLACEMENTS, u64::from(has_moved));
     Ok(())
 }
 
 /// Cuts off a worker, which has no replica. The worker then cannot learn that its pods are placed on other nodes, and
-/// its leases keep running.
+/// it keeps running its unique pods until their leases end.
 async fn cut_off_a_worker(world: &World) -> String {
-    let cut_off_worker = until(world, "a worker", async || {
+    let cut_off_worker = wait_until(world, "a worker", async || {
         let leader = leader(world)?;
         let api = world.client(&leader);
         let members = nodes_in_role(&api, &["leader", "voter", "learner"]).await?;
-        let workers = world.plan().names().into_iter();
+        let workers = world.plan().machine_names().into_iter();
         let mut workers = workers.filter(|name| !members.contains(name));
-        let skipped = world.random_range(0..=1);
-        workers.nth(usize::try_from(skipped).expect("the number is 0 or 1"))
+        let index = world.random_range(0..=1);
+        workers.nth(usize::try_from(index).expect("the number is 0 or 1"))
     })
     .await;
-    world.allow_container_ends(&cut_off_worker);
-    world.inflict(DriverAction::CutOff(cut_off_worker.clone()));
+    world.allow_container_stops(&cut_off_worker);
+    world.ask_driver(DriverAction::CutOff(cut_off_worker.clone()));
     cut_off_worker
 }
 
-/// The running unique pods of each machine.
+/// The running unique pods of each machine, as pairs of namespace and name.
 fn current_placements(world: &World) -> Vec<Vec<(String, String)>> {
     let machines = world.machines();
     machines
-        .map(|name| world.machine(name).running_unique())
+        .map(|name| world.machine(name).running_unique_pods())
         .collect()
 }
 

@@ -1,8 +1,8 @@
-//! [`SimClock`]: the clocks of a simulated machine. They show simulated time from a fixed date on, unless a fault
-//! changes their rate, moves them or stops them.
+//! [`SimClock`]: the clocks of a simulated machine. They show simulated time, which begins at a fixed date, unless a
+//! fault changes their rate, moves them or stops them.
 //!
-//! Faults do not affect tokio's timers, which follow simulated time on every machine. They affect what the program
-//! reads from [`Clock`], which is all of consensus and every timestamp.
+//! Faults do not affect tokio's timers, which follow simulated time on every machine. They affect only what the program
+//! reads from [`Clock`]. Raft's timeouts and all timestamps use that clock.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -12,9 +12,9 @@ use jiff::{SignedDuration, Timestamp};
 use kagero::env::clock::Clock;
 
 /// 2026-01-01T00:00:00Z, when every simulation begins.
-pub const START_SECONDS: i64 = 1_767_225_600;
-/// The rate of a correct clock.
-pub const TRUE_PERCENT: u32 = 100;
+pub const START_UNIX_SECONDS: i64 = 1_767_225_600;
+/// The rate of a correct clock, in percent of simulated time.
+pub const CORRECT_RATE_PERCENT: u32 = 100;
 
 /// The clocks of one machine. Clones share their state.
 ///
@@ -24,24 +24,25 @@ pub struct SimClock(Rc<RefCell<ClockState>>);
 
 #[derive(Debug)]
 struct ClockState {
-    /// Simulated time of the last change of the rate, and what the clock showed then.
-    changed_at: Duration,
+    /// Simulated time of the last change of the rate.
+    rate_changed_at: Duration,
+    /// What the monotonic clock showed at `rate_changed_at`.
     reading_at_change: Duration,
-    percent: u32,
+    rate_percent: u32,
     /// How far faults have moved the wall clock. Wall time is the start date plus monotonic time plus this offset.
     wall_offset: SignedDuration,
-    frozen_at: Option<Duration>,
+    frozen_reading: Option<Duration>,
     last_reading: Duration,
 }
 
 impl Default for ClockState {
     fn default() -> Self {
         Self {
-            changed_at: Duration::ZERO,
+            rate_changed_at: Duration::ZERO,
             reading_at_change: Duration::ZERO,
-            percent: TRUE_PERCENT,
+            rate_percent: CORRECT_RATE_PERCENT,
             wall_offset: SignedDuration::ZERO,
-            frozen_at: None,
+            frozen_reading: None,
             last_reading: Duration::ZERO,
         }
     }
@@ -50,44 +51,44 @@ impl Default for ClockState {
 impl ClockState {
     fn reading_at(&self, sim_time: Duration) -> Duration {
         self.reading_at_change
-            + sim_time.saturating_sub(self.changed_at) * self.percent / TRUE_PERCENT
+            + sim_time.saturating_sub(self.rate_changed_at) * self.rate_percent / CORRECT_RATE_PERCENT
     }
 }
 
 impl SimClock {
-    /// Sets the clock's rate to `percent` of the correct rate, and moves the wall clock by `jump_ms`.
-    pub fn skew(&self, sim_time: Duration, percent: u32, jump_ms: i64) {
+    /// Sets the clock's rate to `rate_percent` of the correct rate, and moves the wall clock by `jump_ms`.
+    pub fn skew(&self, sim_time: Duration, rate_percent: u32, jump_ms: i64) {
         let mut state = self.0.borrow_mut();
         state.reading_at_change = state.reading_at(sim_time);
-        state.changed_at = sim_time;
-        state.percent = percent;
+        state.rate_changed_at = sim_time;
+        state.rate_percent = rate_percent;
         state.wall_offset += SignedDuration::from_millis(jump_ms);
     }
 
     /// Stops the clock, to imitate a process that is not scheduled.
     pub fn freeze(&self, sim_time: Duration) {
         let mut state = self.0.borrow_mut();
-        state.frozen_at = Some(state.reading_at(sim_time));
+        state.frozen_reading = Some(state.reading_at(sim_time));
     }
 
     /// Restarts the clock, which jumps forward by the time that passed while it was stopped.
     pub fn thaw(&self) {
-        self.0.borrow_mut().frozen_at = None;
+        self.0.borrow_mut().frozen_reading = None;
     }
 
     fn read(&self, sim_time: Duration) -> Duration {
         let mut state = self.0.borrow_mut();
         let now = state
-            .frozen_at
+            .frozen_reading
             .unwrap_or_else(|| state.reading_at(sim_time));
         state.last_reading = state.last_reading.max(now);
         state.last_reading
     }
 
     fn wall_at(&self, sim_time: Duration) -> Timestamp {
-        let epoch = Timestamp::from_second(START_SECONDS).expect("the start date is valid");
-        let now = SignedDuration::try_from(self.read(sim_time)).expect("simulated hours fit");
-        epoch + now + self.0.borrow().wall_offset
+        let start_date = Timestamp::from_second(START_UNIX_SECONDS).expect("the start date is valid");
+        let now = SignedDuration::try_from(self.read(sim_time)).expect("a simulated time is small");
+        start_date + now + self.0.borrow().wall_offset
     }
 }
 
@@ -126,7 +127,7 @@ mod tests {
         assert_eq!(clock.read(seconds(20)), seconds(25));
         clock.skew(seconds(20), 50, -3_000);
         assert_eq!(clock.read(seconds(30)), seconds(30));
-        let wall = clock.wall_at(seconds(30)).as_second() - START_SECONDS;
+        let wall = clock.wall_at(seconds(30)).as_second() - START_UNIX_SECONDS;
         assert_eq!(wall, 27);
     }
 

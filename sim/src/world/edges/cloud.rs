@@ -1,5 +1,6 @@
-//! [`SimCloud`]: a simulated Azure, AWS or Google Cloud, chosen by the seed. Nodes use the shipped cloud clients, and
-//! `fake_clouds` answers as the real services do. The driver tells `SimCloud` which machines are lost or back.
+//! [`SimCloud`]: a simulated Azure, AWS or Google Cloud, chosen by the seed. Nodes use the product's real cloud
+//! clients, and `fake_clouds` answers as the real services do. The driver tells `SimCloud` which machines are lost or
+//! back.
 //!
 //! The metadata services answer at once. The cloud's API answers slowly, and sometimes with an error.
 
@@ -12,13 +13,13 @@ use bytes::Bytes;
 use fake_clouds::{Answer, Power, State, is_metadata, refuse};
 use hyper::Request;
 use jiff::Timestamp;
-use kagero::env::cloud::detect::{self, Connected, Provider};
+use kagero::env::cloud::detect::{self, CloudAndMachineId, Provider};
 use kagero::env::cloud::{CloudError, Web};
 use kagero::env::entropy::Entropy;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::{PauseSwitch, START_SECONDS};
+use super::{PauseSwitch, START_UNIX_SECONDS};
 use crate::world::machine::Machine;
 
 /// One-way latency of a request, minimum and maximum.
@@ -27,7 +28,7 @@ const LATENCY_MS: (u64, u64) = (20, 400);
 const FAILURES_PERCENT: u64 = 10;
 /// Percentage of machine starts that fail because the cloud has no capacity.
 const NO_CAPACITY_PERCENT: u64 = 30;
-/// The pool of all machines.
+/// The name of the machine pool to which all machines belong.
 pub const POOL: &str = "main";
 /// The cloud providers. The seed, modulo their number, selects one.
 const PROVIDERS: [Provider; 3] = [Provider::Azure, Provider::Aws, Provider::Gcp];
@@ -60,7 +61,7 @@ impl SimCloud {
         }))
     }
 
-    /// Which cloud it is.
+    /// The provider that this cloud simulates.
     pub fn provider(&self) -> Provider {
         self.0.provider
     }
@@ -68,7 +69,7 @@ impl SimCloud {
     /// Announces that `machine` will be terminated at the simulated time `deadline`.
     pub fn announce(&self, machine: &str, deadline: Duration) {
         self.clear_notice(machine);
-        let start = Timestamp::from_second(START_SECONDS).expect("the start date is valid");
+        let start = Timestamp::from_second(START_UNIX_SECONDS).expect("the start date is valid");
         let mut state = self.0.state.borrow_mut();
         state
             .terminations
@@ -87,6 +88,7 @@ impl SimCloud {
         self.set_power(machine, Power::On);
     }
 
+    /// Forgets the machine's termination notice, and any request to start the machine.
     fn clear_notice(&self, machine: &str) {
         let mut state = self.0.state.borrow_mut();
         state.terminations.remove(machine);
@@ -101,12 +103,12 @@ impl SimCloud {
         state.machines.insert(machine.to_owned(), entry);
     }
 
-    /// Whether a node has asked the cloud to start the machine since it was taken away.
+    /// Whether a node has asked the cloud to start the machine since the machine was terminated.
     pub fn is_start_requested(&self, machine: &str) -> bool {
         self.0.state.borrow().started.contains(machine)
     }
 
-    /// Whether a termination is announced.
+    /// Whether the machine's termination is announced.
     pub fn is_announced(&self, machine: &str) -> bool {
         self.0.state.borrow().terminations.contains_key(machine)
     }
@@ -122,7 +124,7 @@ impl SimCloud {
         name: &str,
         machine: &Machine,
         entropy: Entropy,
-    ) -> Result<Connected, CloudError> {
+    ) -> Result<CloudAndMachineId, CloudError> {
         let connection = Rc::new(CloudConnection {
             cloud: self.clone(),
             name: name.to_owned(),
@@ -142,9 +144,9 @@ impl SimCloud {
         let mut state = self.0.state.borrow_mut();
         let answer = state.answer(machine, request);
         if state.notified.contains(machine) {
-            let now = turmoil::sim_elapsed().expect("nodes live inside the simulated world only");
-            let mut received = self.0.notices_received.borrow_mut();
-            received.entry(machine.to_owned()).or_insert(now);
+            let now = turmoil::sim_elapsed().expect("nodes run only inside the simulation");
+            let mut notices_received = self.0.notices_received.borrow_mut();
+            notices_received.entry(machine.to_owned()).or_insert(now);
         }
         answer
     }

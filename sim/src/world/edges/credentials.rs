@@ -17,14 +17,14 @@ use kagero_trust::{
 
 /// The cluster's secret.
 pub(super) static SECRET: LazyLock<ClusterSecret> = LazyLock::new(|| {
-    let text = ClusterSecret::generate(std::array::from_fn(|at| at as u8));
+    let text = ClusterSecret::generate(std::array::from_fn(|index| index as u8));
     ClusterSecret::parse(&text).expect("a generated secret is valid")
 });
 
 /// The time after which a machine's supervisor restarts a worker that the cluster rejected.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
 
-/// The clients' identity, unless a scenario has its own users.
+/// The identity that clients have by default. A scenario may create other users.
 pub(crate) fn administrator() -> Certificate {
     Certificate {
         user: "admin".to_owned(),
@@ -34,7 +34,7 @@ pub(crate) fn administrator() -> Certificate {
 }
 
 /// Wraps a network in TLS with a user's certificate.
-pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> Rc<dyn Network> {
+pub(crate) fn user_network(network: Rc<dyn Network>, name: &str, groups: &[String]) -> Rc<dyn Network> {
     let authorities = Authorities::new(&SECRET, Realm::Api);
     let leaf = Leaf {
         user: name,
@@ -44,14 +44,14 @@ pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> R
         uses: Uses::Client,
         valid: None,
     };
-    let pair = authorities.issue(&leaf, SECRET.derive(name));
-    let pair = pair.expect("scenarios use plain names");
+    let credential = authorities.issue(&leaf, SECRET.derive(name));
+    let credential = credential.expect("scenarios use only valid user names");
     let roots: String = authorities.roots().map(certificate_pem).collect();
-    let (certificate, key) = (certificate_pem(&pair.chain[0]), key_pem(&pair.key));
+    let (certificate, key) = (certificate_pem(&credential.chain[0]), key_pem(&credential.key));
     let identity = Some((certificate.as_bytes(), key.as_bytes()));
-    let user = User::new(network, roots.as_bytes(), identity, SERVER_NAME);
+    let tls_network = User::new(network, roots.as_bytes(), identity, SERVER_NAME);
     Rc::new(
-        user.expect("newly issued certificates are valid")
+        tls_network.expect("newly issued certificates are valid")
             .in_simulated_time(),
     )
 }
@@ -59,14 +59,14 @@ pub(crate) fn user(network: Rc<dyn Network>, name: &str, groups: &[String]) -> R
 /// Enables TLS for the connections of a node that has the secret.
 pub(crate) fn secure_member(env: &mut Env) -> std::io::Result<()> {
     let (network, names) = (env.network.clone(), ServerNames::default());
-    let secured = Secured::new(
+    let tls_network = Secured::new(
         network,
         &SECRET,
         names,
         env.clock.clone(),
         env.entropy.clone(),
     );
-    env.network = Rc::new(secured?);
+    env.network = Rc::new(tls_network?);
     Ok(())
 }
 

@@ -1,5 +1,5 @@
 //! [`FakeDataPlane`]: stores the Services' endpoints, the routes to other machines and the rules of NetworkPolicies in
-//! its [`Machine`]. Like the kernel's rules, they outlive a process.
+//! its [`Machine`]. Like rules in a real kernel, this state outlives a process.
 //!
 //! DNS names are not simulated.
 
@@ -38,6 +38,7 @@ impl DataPlane for FakeDataPlane {
     async fn update_services(&self, changes: ServiceChanges) {
         self.machine.pause_switch().wait_while_paused().await;
         self.machine.with(|contents| {
+            // The first update of a process replaces all Services of the previous process.
             if !self.services_loaded.replace(true) {
                 contents.services.clear();
             }
@@ -65,8 +66,8 @@ impl DataPlane for FakeDataPlane {
 
     async fn wait_for_policies(&self) {
         let mut policies_loaded = self.policies_loaded.subscribe();
-        let waited = policies_loaded.wait_for(|is_loaded| *is_loaded).await;
-        waited.expect("`self` owns the sender");
+        let wait_result = policies_loaded.wait_for(|is_loaded| *is_loaded).await;
+        wait_result.expect("`self` owns the sender");
     }
 
     fn problems(&self) -> watch::Receiver<Problems> {

@@ -12,29 +12,30 @@ use kagero::env::network::{BoxStream, Listener, Network, Remote, Speaker};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// The reason in all forged messages.
-pub(crate) const FORGED: &str = "ForgedByAWorker";
-/// The header of the frame that closes a connection. It has no body.
+/// The `reason` field of all forged messages, by which the checker recognises them.
+pub(crate) const FORGED_REASON: &str = "ForgedByAWorker";
+/// The header of the frame that closes a connection. That frame has no body. Any other header is the body's length.
 const CLOSE_HEADER: u32 = u32::MAX;
 /// Size of the buffer between the node and the forger.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Returns the pods that are not on this node.
-type Victims = Rc<dyn Fn() -> Vec<Value>>;
+/// A function that returns the pods of all other nodes.
+type ListVictimPods = Rc<dyn Fn() -> Vec<Value>>;
 
-/// A worker's network, with its TLS.
+/// Wraps a worker's network, and inserts forged messages before TLS encrypts the traffic.
 pub(crate) struct Forger {
-    /// The network that the node would use.
+    /// The node's real network, including TLS.
     pub(crate) network: Rc<dyn Network>,
     /// The pods for which reports are forged.
-    pub(crate) victims: Victims,
+    pub(crate) victim_pods: ListVictimPods,
 }
 
 #[async_trait(?Send)]
 impl Network for Forger {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         let listener = self.network.listen(address).await?;
-        Ok(Box::new(ForgingListener(listener, self.victims.clone())))
+        let victim_pods = self.victim_pods.clone();
+        Ok(Box::new(ForgingListener { listener, victim_pods }))
     }
 
     async fn connect(&self, address: &str) -> io::Result<BoxStream> {
@@ -66,37 +67,41 @@ impl Network for Forger {
     }
 }
 
-struct ForgingListener(Box<dyn Listener>, Victims);
+/// Puts the forger between the node and each accepted connection, because the leader connects to the node.
+struct ForgingListener {
+    listener: Box<dyn Listener>,
+    victim_pods: ListVictimPods,
+}
 
 #[async_trait(?Send)]
 impl Listener for ForgingListener {
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_addr()
+        self.listener.local_addr()
     }
 
     async fn accept(&mut self) -> io::Result<(BoxStream, Remote)> {
-        let (leader_stream, remote) = self.0.accept().await?;
-        let (for_node, node_stream) = tokio::io::duplex(BUFFER_BYTES);
+        let (leader_stream, remote) = self.listener.accept().await?;
+        let (node_end, forger_end) = tokio::io::duplex(BUFFER_BYTES);
         let (mut from_leader, to_leader) = tokio::io::split(leader_stream);
-        let (from_node, mut to_node) = tokio::io::split(node_stream);
-        let victims = self.1.clone();
+        let (from_node, mut to_node) = tokio::io::split(forger_end);
+        let victim_pods = self.victim_pods.clone();
         // When one direction ends, for whatever reason, both ends see a closed connection.
         tokio::task::spawn_local(async move {
             tokio::select! {
                 biased;
-                _ = forward(from_node, to_leader, victims) => {}
+                _ = forward_with_forgeries(from_node, to_leader, victim_pods) => {}
                 _ = tokio::io::copy(&mut from_leader, &mut to_node) => {}
             }
         });
-        Ok((Box::new(for_node), remote))
+        Ok((Box::new(node_end), remote))
     }
 }
 
-/// Passes the node's frames on, with forged ones between them.
-async fn forward(
+/// Forwards the node's frames to the leader, and adds forged frames after each heartbeat.
+async fn forward_with_forgeries(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    victims: Victims,
+    victim_pods: ListVictimPods,
 ) -> io::Result<()> {
     loop {
         let header = from.read_u32().await?;
@@ -112,11 +117,11 @@ async fn forward(
         let mut frames = header.to_be_bytes().to_vec();
         frames.extend(&body);
         if let Ok(FromListener::Link(ToLeader::Alive(_))) = rmp_serde::from_slice(&body) {
-            for forged in victims().iter().flat_map(forged_messages) {
-                let forged = rmp_serde::to_vec_named(&FromListener::Link(forged));
-                let forged = forged.map_err(io::Error::other)?;
-                frames.extend((forged.len() as u32).to_be_bytes());
-                frames.extend(forged);
+            for message in victim_pods().iter().flat_map(forged_messages) {
+                let forged_body = rmp_serde::to_vec_named(&FromListener::Link(message));
+                let forged_body = forged_body.map_err(io::Error::other)?;
+                frames.extend((forged_body.len() as u32).to_be_bytes());
+                frames.extend(forged_body);
             }
         }
         to.write_all(&frames).await?;
@@ -132,7 +137,7 @@ fn forged_messages(pod: &Value) -> [ToLeader; 2] {
             .unwrap_or_default()
             .to_owned()
     };
-    let status = json!({ "phase": "Failed", "reason": FORGED });
+    let status = json!({ "phase": "Failed", "reason": FORGED_REASON });
     let report = PodReport {
         namespace: text("namespace"),
         name: text("name"),
@@ -145,8 +150,8 @@ fn forged_messages(pod: &Value) -> [ToLeader; 2] {
         name: text("name"),
         uid: text("uid"),
         is_warning: true,
-        reason: FORGED.to_owned(),
-        message: FORGED.to_owned(),
+        reason: FORGED_REASON.to_owned(),
+        message: FORGED_REASON.to_owned(),
     };
     [ToLeader::Reports(vec![report]), ToLeader::Notes(vec![note])]
 }

@@ -11,11 +11,11 @@ mod pause_switch;
 mod prober;
 mod runtime;
 
-pub use clock::{START_SECONDS, SimClock, TRUE_PERCENT};
+pub use clock::{START_UNIX_SECONDS, SimClock, CORRECT_RATE_PERCENT};
 pub use cloud::{POOL, SimCloud};
 pub use data_plane::FakeDataPlane;
-pub(crate) use forger::{FORGED, Forger};
-pub use network::{Cuts, SimNetwork};
+pub(crate) use forger::{FORGED_REASON, Forger};
+pub use network::{CutLinks, SimNetwork};
 pub use objects::{Bucket, SimObjects};
 pub use pause_switch::PauseSwitch;
 pub use prober::SimProber;

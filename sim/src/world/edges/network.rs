@@ -1,7 +1,8 @@
 //! Simulated TCP between the world's hosts. A host's name is its address.
 //!
-//! Nodes behave as in a cluster with a secret, but without the cost of handshakes: the other side of each connection
-//! counts as a member or an administrator. With real TLS on top (`credentials.rs`), certificates decide instead.
+//! Nodes behave as in a cluster with a secret, but without the cost of TLS handshakes: the other side of each
+//! connection counts as a member or an administrator. If real TLS is layered on top (`credentials.rs`), the
+//! certificates determine the identity instead.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -21,10 +22,10 @@ use super::{PauseSwitch, credentials};
 
 /// The `(from, to)` pairs of hosts between which messages are dropped.
 #[derive(Clone, Debug, Default)]
-pub struct Cuts(Rc<RefCell<BTreeSet<(String, String)>>>);
+pub struct CutLinks(Rc<RefCell<BTreeSet<(String, String)>>>);
 
-impl Cuts {
-    /// Cuts one direction between two hosts, or repairs it. Returns whether that is a change.
+impl CutLinks {
+    /// Cuts or repairs the direction from one host to another. Returns whether its state has changed.
     pub fn set(&self, from: &str, to: &str, is_cut: bool) -> bool {
         let pair = (from.to_owned(), to.to_owned());
         let mut pairs = self.0.borrow_mut();
@@ -49,22 +50,22 @@ impl Cuts {
 #[derive(Clone, Debug)]
 pub struct SimNetwork {
     host: String,
-    cuts: Cuts,
+    cut_links: CutLinks,
     pause_switch: PauseSwitch,
 }
 
 impl SimNetwork {
     /// The network of a host.
-    pub fn new(host: &str, cuts: Cuts, pause_switch: PauseSwitch) -> Self {
+    pub fn new(host: &str, cut_links: CutLinks, pause_switch: PauseSwitch) -> Self {
         let host = host.to_owned();
         Self {
             host,
-            cuts,
+            cut_links,
             pause_switch,
         }
     }
 
-    fn stream(&self, stream: TcpStream) -> BoxStream {
+    fn wrap_stream(&self, stream: TcpStream) -> BoxStream {
         let pause_switch = self.pause_switch.clone();
         Box::new(SimStream {
             stream,
@@ -94,8 +95,8 @@ impl Network for SimNetwork {
         self.pause_switch.wait_while_paused().await;
         let to = address.rsplit_once(':').map_or(address, |(host, _)| host);
         match TcpStream::connect(address).await {
-            Ok(stream) => Ok(self.stream(stream)),
-            Err(_) if self.cuts.is_cut_between(&self.host, to) => std::future::pending().await,
+            Ok(stream) => Ok(self.wrap_stream(stream)),
+            Err(_) if self.cut_links.is_cut_between(&self.host, to) => std::future::pending().await,
             Err(error) => Err(error),
         }
     }
@@ -118,12 +119,12 @@ impl Listener for SimListener {
             certificate: Some(Rc::new(credentials::administrator())),
             ..peer.into()
         };
-        Ok((self.network.stream(stream), remote))
+        Ok((self.network.wrap_stream(stream), remote))
     }
 }
 
 /// turmoil's stream, except that an empty write sends nothing. turmoil would send an empty segment, which the receiver
-/// takes for the end of the stream (hyper does such a write after a request's body).
+/// interprets as the end of the stream (hyper does such a write after a request's body).
 struct SimStream {
     stream: TcpStream,
     pause_switch: PauseSwitch,

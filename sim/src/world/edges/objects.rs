@@ -19,7 +19,7 @@ use super::PauseSwitch;
 
 /// One-way latency of an operation, minimum and maximum.
 const LATENCY_MS: (u64, u64) = (5, 100);
-/// Percentage of operations that fail before they take effect. The same percentage fails afterwards.
+/// Percentage of operations that fail before they take effect. The same percentage fails after taking effect.
 const FAILURES_PERCENT: u64 = 2;
 const URL: &str = "sim://bucket";
 
@@ -43,18 +43,18 @@ impl Bucket {
         self.objects.borrow().get(name).cloned()
     }
 
-    /// Adds this much to the one-way latency of each operation.
-    pub fn add_latency(&self, by: Duration) {
-        self.extra_latency.set(by);
+    /// Sets the time that is added to the one-way latency of each operation.
+    pub fn set_extra_latency(&self, latency: Duration) {
+        self.extra_latency.set(latency);
     }
 
     /// Flips a bit in the middle of an object.
     pub fn damage(&self, name: &str) {
         if let Some(content) = self.objects.borrow_mut().get_mut(name) {
-            let mut damaged = content.to_vec();
-            let middle = damaged.len() / 2;
-            damaged[middle] ^= 1;
-            *content = damaged.into();
+            let mut bytes_copy = content.to_vec();
+            let middle = bytes_copy.len() / 2;
+            bytes_copy[middle] ^= 1;
+            *content = bytes_copy.into();
         }
     }
 }
@@ -97,6 +97,7 @@ impl SimObjects {
         })
     }
 
+    /// Transmits the request, calls `apply` with the stored objects, and transmits the response.
     async fn perform<T>(
         &self,
         operation: &'static str,

@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Pauses and resumes a process's traffic. Traffic passes at first. Clones share their state.
+/// Pauses and resumes a process's traffic. A new switch is not paused. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub struct PauseSwitch(Rc<RefCell<Inner>>);
 
@@ -25,7 +25,7 @@ impl PauseSwitch {
         self.0.borrow_mut().is_paused = true;
     }
 
-    /// Lets traffic pass again, including what waited.
+    /// Lets traffic pass again, including the traffic that was held back.
     pub fn resume(&self) {
         let wakers = {
             let mut inner = self.0.borrow_mut();
@@ -40,7 +40,7 @@ impl PauseSwitch {
         self.0.borrow().is_paused
     }
 
-    /// Ready while traffic may pass.
+    /// Returns `Ready` if the process is not paused. Otherwise the task is woken when the process resumes.
     pub fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
         let mut inner = self.0.borrow_mut();
         if !inner.is_paused {

@@ -3,7 +3,8 @@
 //!
 //! While a process is paused, its requests neither start nor make progress, so a request from before the pause may take
 //! effect after the pause. The container engine stands still too, as if the whole machine were paused. A real engine
-//! would keep working without its client, so it would finish a request earlier than this one, never later.
+//! would keep working while its client is paused. It would finish a request earlier than this fake engine does, never
+//! later.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -36,16 +37,17 @@ const CONTAINER_MS: u64 = 40;
 /// Time between SIGTERM and the end of a container.
 const TERMINATE_MS: u64 = 20;
 /// Exit code of a process that SIGTERM ended.
-const TERMINATED: i32 = 143;
+const SIGTERM_EXIT_CODE: i32 = 143;
 /// Exit code of a process whose sandbox was removed.
-const KILLED: i32 = 137;
+const SIGKILL_EXIT_CODE: i32 = 137;
 
 /// Runs nothing; records containers in its [`Machine`].
 pub struct FakeRuntime {
     machine: Machine,
     clock: SimClock,
     entropy: Entropy,
-    changed: watch::Sender<u64>,
+    /// Counts the changes of containers and of the gateway.
+    change_count: watch::Sender<u64>,
     gateway: watch::Sender<Option<Gateway>>,
 }
 
@@ -57,7 +59,7 @@ impl FakeRuntime {
             clock: machine.clock().clone(),
             machine,
             entropy,
-            changed: watch::Sender::new(0),
+            change_count: watch::Sender::new(0),
             gateway: watch::Sender::new(gateway.map(as_gateway)),
         }
     }
@@ -67,16 +69,16 @@ impl FakeRuntime {
         self.machine.pause_switch().wait_while_paused().await;
     }
 
-    /// Waits for a random time, from `millis` to three times that. Operations take effect afterwards.
-    async fn simulate_latency(&self, millis: u64) {
+    /// Waits for a random time between `min_ms` and three times `min_ms`. An operation takes effect after this wait.
+    async fn simulate_latency(&self, min_ms: u64) {
         self.wait_while_paused().await;
-        let latency_ms = self.entropy.clone().random_range(millis..=3 * millis);
+        let latency_ms = self.entropy.clone().random_range(min_ms..=3 * min_ms);
         sleep(Duration::from_millis(latency_ms)).await;
         self.wait_while_paused().await;
     }
 
     fn notify_change(&self) {
-        self.changed.send_modify(|count| *count += 1);
+        self.change_count.send_modify(|count| *count += 1);
     }
 }
 
@@ -112,7 +114,7 @@ impl ContainerRuntime for FakeRuntime {
             return Err(NetworkError("the leader has given no range".to_owned()));
         };
         let gateway = Ipv4Addr::from_bits(network_address.to_bits() + 1);
-        if self.machine.with(|contents| contents.use_gateway(gateway)) {
+        if self.machine.with(|contents| contents.set_gateway(gateway)) {
             self.gateway.send_replace(Some(as_gateway(gateway)));
             self.notify_change();
         }
@@ -124,7 +126,7 @@ impl ContainerRuntime for FakeRuntime {
     }
 
     fn changed(&self) -> watch::Receiver<u64> {
-        self.changed.subscribe()
+        self.change_count.subscribe()
     }
 
     async fn list(&self) -> Result<Inventory, ListError> {
@@ -154,7 +156,7 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<StartedSandbox, SandboxError> {
         self.simulate_latency(SANDBOX_MS).await;
-        let started = self.machine.with(|contents| {
+        let sandbox = self.machine.with(|contents| {
             let id = contents.new_id("sandbox");
             let address = contents.free_address().filter(|_| !spec.host_network);
             let ips: Vec<IpAddr> = address.into_iter().map(IpAddr::V4).collect();
@@ -170,19 +172,19 @@ impl ContainerRuntime for FakeRuntime {
             contents.sandboxes.insert(id.clone(), record);
             StartedSandbox { id, ips }
         });
-        Ok(started)
+        Ok(sandbox)
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<(), RemoveError> {
         self.wait_while_paused().await;
         self.machine.with(|contents| {
-            let container_ids = contents.containers.values();
-            let container_ids = container_ids.filter(|record| record.sandbox_id == id);
+            let records = contents.containers.values();
+            let records = records.filter(|record| record.sandbox_id == id);
             let container_ids: Vec<String> =
-                container_ids.map(|record| record.id.clone()).collect();
+                records.map(|record| record.id.clone()).collect();
             for container_id in container_ids {
-                contents.note_stop(&container_id);
-                contents.exit_container(&container_id, KILLED, self.clock.wall());
+                contents.record_stop(&container_id);
+                contents.exit_container(&container_id, SIGKILL_EXIT_CODE, self.clock.wall());
             }
             contents.sandboxes.remove(id);
         });
@@ -211,7 +213,7 @@ impl ContainerRuntime for FakeRuntime {
             };
             contents.containers.insert(id.clone(), record);
             let now = turmoil::sim_elapsed().unwrap_or_default();
-            contents.started.insert(id.clone(), now);
+            contents.start_times.insert(id.clone(), now);
             contents.environments.insert(id.clone(), spec.env.clone());
             Ok(id)
         })?;
@@ -221,11 +223,11 @@ impl ContainerRuntime for FakeRuntime {
 
     async fn stop_container(&self, id: &str, grace: Duration) -> Result<(), StopError> {
         self.wait_while_paused().await;
-        self.machine.with(|contents| contents.note_stop(id));
+        self.machine.with(|contents| contents.record_stop(id));
         sleep(Duration::from_millis(TERMINATE_MS).min(grace)).await;
         self.wait_while_paused().await;
         self.machine
-            .with(|contents| contents.exit_container(id, TERMINATED, self.clock.wall()));
+            .with(|contents| contents.exit_container(id, SIGTERM_EXIT_CODE, self.clock.wall()));
         self.notify_change();
         Ok(())
     }
@@ -243,7 +245,7 @@ impl ContainerRuntime for FakeRuntime {
     async fn remove_container(&self, id: &str) -> Result<(), RemoveError> {
         self.wait_while_paused().await;
         self.machine.with(|contents| {
-            contents.note_stop(id);
+            contents.record_stop(id);
             contents.containers.remove(id)
         });
         self.notify_change();
@@ -268,8 +270,8 @@ impl ContainerRuntime for FakeRuntime {
         if !is_known {
             return Err(LogError::NotFound(id.to_owned()));
         }
-        let (pieces, log) = mpsc::channel(1);
-        pieces
+        let (sender, log) = mpsc::channel(1);
+        sender
             .try_send(Ok(Bytes::from(format!("{id} speaks\n"))))
             .expect("the channel is new");
         Ok(log)
@@ -304,7 +306,7 @@ mod tests {
 
     use super::*;
 
-    fn sandbox() -> SandboxSpec {
+    fn sandbox_spec() -> SandboxSpec {
         SandboxSpec {
             pod: PodRef {
                 namespace: "default".to_owned(),
@@ -336,15 +338,15 @@ mod tests {
         sim.client("client", async {
             let machine = Machine::default();
             let runtime = Rc::new(FakeRuntime::new(machine.clone(), Entropy::from_seed(1)));
-            let sandboxes = || machine.with(|contents| contents.sandboxes.len());
-            let starting = spawn_local(async move { runtime.start_sandbox(&sandbox()).await });
+            let sandbox_count = || machine.with(|contents| contents.sandboxes.len());
+            let start_task = spawn_local(async move { runtime.start_sandbox(&sandbox_spec()).await });
             sleep(Duration::from_millis(SANDBOX_MS / 2)).await;
             machine.pause_switch().pause();
             sleep(Duration::from_millis(10 * SANDBOX_MS)).await;
-            assert_eq!(sandboxes(), 0, "nothing starts during the pause");
+            assert_eq!(sandbox_count(), 0, "nothing starts during the pause");
             machine.pause_switch().resume();
-            starting.await??;
-            assert_eq!(sandboxes(), 1);
+            start_task.await??;
+            assert_eq!(sandbox_count(), 1);
             Ok(())
         });
         sim.run().unwrap();

@@ -1,13 +1,15 @@
-//! [`DriverAction`]: what only the driver can do to the world. Scenarios and schedules ask for these actions.
+//! [`DriverAction`]: the start or the end of a fault. Only the driver (`run/driver.rs`) can carry out such an action.
+//! Scenarios and schedules ask for these actions.
 //!
 //! Actions have no durations: the code that requests the start of a fault must also request its end.
 
 use std::time::Duration;
 
-/// Something that only the driver can do, because it may stop hosts and cut links.
+/// An action that only the driver can carry out, because only the driver can stop hosts and cut links. Each `String` is
+/// a machine's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DriverAction {
-    /// The cloud announces that it will take the machine away after this time. This action is only the announcement;
+    /// The cloud announces that it will terminate the machine after this time. This action is only the announcement;
     /// a later `LoseMachine` removes the machine.
     Announce(String, Duration),
     /// The machine vanishes: its peers see silence, its containers are gone.
@@ -18,7 +20,7 @@ pub enum DriverAction {
     /// resets.
     RestartProcess(String),
     /// The machine's process has exited by itself, and its supervisor starts a new process.
-    StartNext(String),
+    StartNextProcess(String),
     /// Cuts the machine off from all other machines. Clients still reach it.
     CutOff(String),
     /// Drops what the machine sends to other machines.
@@ -30,22 +32,23 @@ pub enum DriverAction {
     /// Cuts these machines off from all others.
     Split(Vec<String>),
     /// Ends a `Split`.
-    Unite(Vec<String>),
+    HealSplit(Vec<String>),
     /// Cuts the connection between these two machines.
     CutLink(String, String),
     /// Ends a `CutLink`.
     HealLink(String, String),
-    /// Delays each message from or to the machine by this many milliseconds; 0 ends it.
+    /// Delays each message from or to the machine by this many milliseconds; 0 ends the fault.
     Slow(String, u32),
-    /// Stops scheduling the machine's process.
+    /// Suspends the machine's process, as SIGSTOP would.
     Pause(String),
-    /// Schedules the machine's process again, which then sees that time has passed.
+    /// Ends a `Pause`. The process then sees that time has passed.
     Resume(String),
-    /// Lets the machine's clocks run at this percentage of the true rate, and moves its wall clock by this many
+    /// Lets the machine's clocks run at this percentage of the correct rate, and moves its wall clock by this many
     /// milliseconds.
     Skew(String, u32, i64),
-    /// Lets the machine's clocks run at the true rate again, and moves its wall clock by this many milliseconds.
-    SetRight(String, i64),
+    /// Ends a `Skew`: lets the machine's clocks run at the correct rate again, and moves its wall clock by this many
+    /// milliseconds.
+    CorrectClock(String, i64),
 }
 
 impl DriverAction {
@@ -65,12 +68,12 @@ impl DriverAction {
             Self::Slow(_, latency_ms) if *latency_ms > 0 => "fault: slow",
             Self::Slow(..)
             | Self::ReturnMachine(_)
-            | Self::StartNext(_)
+            | Self::StartNextProcess(_)
             | Self::Heal(_)
-            | Self::Unite(_)
+            | Self::HealSplit(_)
             | Self::HealLink(..)
             | Self::Resume(_)
-            | Self::SetRight(..) => return None,
+            | Self::CorrectClock(..) => return None,
         })
     }
 }
@@ -91,6 +94,6 @@ mod tests {
             DriverAction::Skew(name(), 100, 5).counter_name(),
             Some("fault: skew")
         );
-        assert_eq!(DriverAction::SetRight(name(), -5).counter_name(), None);
+        assert_eq!(DriverAction::CorrectClock(name(), -5).counter_name(), None);
     }
 }

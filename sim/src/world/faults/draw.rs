@@ -1,4 +1,4 @@
-//! Draws fault schedules from seeds.
+//! Generates a random fault schedule from a seed.
 //!
 //! This module does not check whether a fault is safe. When a fault is due, `injector.rs` delays or skips it if it
 //! would disable a majority of the voters.
@@ -7,28 +7,30 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
-use super::{Fault, Group, Pattern, Planned, Schedule, Target};
+use super::{Fault, MachineSet, Pattern, PlannedFault, Schedule, Target};
 
-/// Separates the schedule's random numbers from those of the world, which use the same seed.
-const STREAM: u64 = 0xfa17_5c4e_d01e_0001;
-/// A separate random stream for termination notices, so that the other faults are the same with or without them.
-const NOTICE_STREAM: u64 = 0xfa17_5c4e_d01e_0002;
-/// A separate random stream for partitions between more than two machines.
-const PARTITION_STREAM: u64 = 0xfa17_5c4e_d01e_0004;
-/// Pause between two partitions.
+/// An arbitrary number that is mixed into the seed, so that the schedule gets other random numbers than the rest of the
+/// simulation.
+const SCHEDULE_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0001;
+/// Gives termination notices their own random numbers, so that the other faults are the same with or without notices.
+const NOTICE_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0002;
+/// Gives network partitions ([`Fault::Split`] and [`Fault::Link`]) their own random numbers.
+const PARTITION_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0004;
+/// Time between two partitions, minimum and maximum.
 const PARTITION_INTERVAL_MS: (u64, u64) = (3_000, 25_000);
 /// Percentage of partitions that separate two groups; the others separate two machines.
 const SPLITS_PERCENT: u32 = 60;
-/// Pause between two termination notices.
+/// Time between two termination notices.
 const NOTICE_INTERVAL_MS: (u64, u64) = (3_000, 20_000);
 /// Pairs of a notice period in seconds and its probability in percent. GCP and Azure announce a termination 30 s ahead,
 /// AWS 120 s ahead, and some terminations come without warning.
-const NOTICES: [(u32, u32); 3] = [(30, 60), (120, 20), (0, 20)];
-/// Pause between two groups of faults; so short that they overlap most of the time.
+const NOTICE_PERIODS: [(u32, u32); 3] = [(30, 60), (120, 20), (0, 20)];
+/// Time between the starts of two groups of faults. It is so short that the groups overlap most of the time.
 const GROUP_INTERVAL_MS: (u64, u64) = (200, 6_000);
-/// Duration of a fault: from less than an election to more than the 15 s after which a silent node's pods are replaced.
+/// Duration of a fault. The minimum is shorter than an election. The maximum is longer than the 15 s after which a
+/// silent node's pods are replaced.
 const DURATION_MS: (u64, u64) = (100, 20_000);
-/// Duration of a pause, as in a stop-the-world collection or a live migration.
+/// Duration of a pause, as in a stop-the-world garbage collection or a live migration.
 const PAUSE_DURATION_MS: (u64, u64) = (50, 8_000);
 /// One-way latency of a slow machine: from an intercontinental latency up to an election timeout.
 const SLOW_MS: (u32, u32) = (20, 400);
@@ -36,12 +38,12 @@ const SLOW_MS: (u32, u32) = (20, 400);
 const SKEW_PERCENT: (u32, u32) = (80, 125);
 /// How far a wall clock jumps when an administrator sets it.
 const JUMP_MS: (i32, i32) = (-30_000, 30_000);
-/// Maximum number of machines that vanish, start or are cut off in one group of faults.
-const GROUP_MAX: usize = 4;
+/// Maximum number of machines that vanish, restart or are cut off in one group of faults.
+const MACHINES_PER_GROUP_MAX: usize = 4;
 
 /// Parameters of a random schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shape {
+pub struct ScheduleShape {
     /// Number of machines.
     pub machines: u8,
     /// Latest start of a fault, in milliseconds.
@@ -49,22 +51,22 @@ pub struct Shape {
     /// Whether the schedule contains termination notices.
     pub notices: bool,
     /// Longest duration of a fault, in milliseconds.
-    pub longest_ms: u64,
+    pub duration_max_ms: u64,
 }
 
-impl Shape {
+impl ScheduleShape {
     /// One minute of faults.
     pub fn storm(machines: u8) -> Self {
         Self {
             machines,
             latest_start_ms: 60_000,
             notices: false,
-            longest_ms: DURATION_MS.1,
+            duration_max_ms: DURATION_MS.1,
         }
     }
 
     /// One minute of faults, and termination notices.
-    pub fn noticed(machines: u8) -> Self {
+    pub fn storm_with_notices(machines: u8) -> Self {
         Self {
             notices: true,
             ..Self::storm(machines)
@@ -73,30 +75,30 @@ impl Shape {
 }
 
 /// Draws the schedule of a seed.
-pub fn draw(seed: u64, shape: &Shape) -> Schedule {
+pub fn draw(seed: u64, shape: &ScheduleShape) -> Schedule {
     let mut generator = Generator {
-        rng: StdRng::seed_from_u64(seed ^ STREAM),
+        rng: StdRng::seed_from_u64(seed ^ SCHEDULE_SEED_SALT),
         shape: *shape,
         faults: Vec::new(),
     };
-    let mut at = generator.random_between(0, GROUP_INTERVAL_MS.1);
-    while at < shape.latest_start_ms {
-        generator.add_group(at);
-        at += generator.random_between(GROUP_INTERVAL_MS.0, GROUP_INTERVAL_MS.1);
+    let mut at_ms = generator.random_between(0, GROUP_INTERVAL_MS.1);
+    while at_ms < shape.latest_start_ms {
+        generator.add_group(at_ms);
+        at_ms += generator.random_between(GROUP_INTERVAL_MS.0, GROUP_INTERVAL_MS.1);
     }
     if shape.notices {
-        generator.rng = StdRng::seed_from_u64(seed ^ NOTICE_STREAM);
+        generator.rng = StdRng::seed_from_u64(seed ^ NOTICE_SEED_SALT);
         generator.add_notices();
     }
-    generator.rng = StdRng::seed_from_u64(seed ^ PARTITION_STREAM);
+    generator.rng = StdRng::seed_from_u64(seed ^ PARTITION_SEED_SALT);
     generator.add_partitions();
     Schedule::new(generator.faults)
 }
 
 struct Generator {
     rng: StdRng,
-    shape: Shape,
-    faults: Vec<Planned>,
+    shape: ScheduleShape,
+    faults: Vec<PlannedFault>,
 }
 
 impl Generator {
@@ -107,16 +109,17 @@ impl Generator {
     fn draw_duration(&mut self) -> u64 {
         // Cubing the fraction makes short faults frequent, including faults that end before any node notices.
         let fraction: f64 = self.rng.random();
-        DURATION_MS.0 + (fraction.powi(3) * (self.shape.longest_ms - DURATION_MS.0) as f64) as u64
+        DURATION_MS.0 + (fraction.powi(3) * (self.shape.duration_max_ms - DURATION_MS.0) as f64) as u64
     }
 
-    fn add_group(&mut self, at: u64) {
+    /// Adds a group of faults that follow one [`Pattern`]. The ranges give each pattern's probability in percent.
+    fn add_group(&mut self, at_ms: u64) {
         match self.rng.random_range(0..100_u32) {
-            0..80 => self.add_single_fault(at),
-            80..86 => self.add_simultaneous_losses(at),
-            86..91 => self.add_staggered_cut_offs(at),
-            91..95 => self.add_rolling_upgrade(at),
-            _ => self.add_join_storm(at),
+            0..80 => self.add_single_fault(at_ms),
+            80..86 => self.add_simultaneous_losses(at_ms),
+            86..91 => self.add_staggered_cut_offs(at_ms),
+            91..95 => self.add_rolling_upgrade(at_ms),
+            _ => self.add_join_storm(at_ms),
         }
     }
 
@@ -128,7 +131,7 @@ impl Generator {
         duration_ms: u64,
         pattern: Pattern,
     ) {
-        self.faults.push(Planned {
+        self.faults.push(PlannedFault {
             at_ms,
             fault,
             target,
@@ -137,7 +140,7 @@ impl Generator {
         });
     }
 
-    fn add_single_fault(&mut self, at: u64) {
+    fn add_single_fault(&mut self, at_ms: u64) {
         let duration_ms = self.draw_duration();
         let (fault, duration_ms) = match self.rng.random_range(0..100_u32) {
             0..25 => (Fault::Lose, duration_ms),
@@ -162,34 +165,34 @@ impl Generator {
             }
         };
         let target = self.draw_target();
-        self.add(at, fault, target, duration_ms, Pattern::Single);
+        self.add(at_ms, fault, target, duration_ms, Pattern::Single);
     }
 
     fn add_notices(&mut self) {
-        let mut at = self.random_between(0, NOTICE_INTERVAL_MS.1);
-        while at < self.shape.latest_start_ms {
+        let mut at_ms = self.random_between(0, NOTICE_INTERVAL_MS.1);
+        while at_ms < self.shape.latest_start_ms {
             let mut roll = self.rng.random_range(0..100_u32);
-            let drawn = NOTICES.iter().find(|(_, share)| {
-                let is_drawn = roll < *share;
-                roll = roll.saturating_sub(*share);
+            let selected = NOTICE_PERIODS.iter().find(|(_, probability)| {
+                let is_drawn = roll < *probability;
+                roll = roll.saturating_sub(*probability);
                 is_drawn
             });
-            let (seconds, _) = drawn.expect("the shares add up to 100");
+            let (seconds, _) = selected.expect("the probabilities add up to 100");
             let (target, duration_ms) = (self.draw_target(), self.draw_duration());
             self.add(
-                at,
+                at_ms,
                 Fault::Notice(*seconds),
                 target,
                 duration_ms,
                 Pattern::Single,
             );
-            at += self.random_between(NOTICE_INTERVAL_MS.0, NOTICE_INTERVAL_MS.1);
+            at_ms += self.random_between(NOTICE_INTERVAL_MS.0, NOTICE_INTERVAL_MS.1);
         }
     }
 
     fn add_partitions(&mut self) {
-        let mut at = self.random_between(0, PARTITION_INTERVAL_MS.1);
-        while at < self.shape.latest_start_ms {
+        let mut at_ms = self.random_between(0, PARTITION_INTERVAL_MS.1);
+        while at_ms < self.shape.latest_start_ms {
             let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
             numbers.shuffle(&mut self.rng);
             let is_split = self.rng.random_range(0..100) < SPLITS_PERCENT;
@@ -199,18 +202,18 @@ impl Generator {
             } else {
                 (Fault::Link, 2)
             };
-            let group = numbers[..count]
+            let machines = numbers[..count]
                 .iter()
-                .fold(Group::default(), |group, number| group.with(*number));
+                .fold(MachineSet::default(), |set, number| set.with(*number));
             let duration_ms = self.draw_duration();
             self.add(
-                at,
+                at_ms,
                 fault,
-                Target::Machines(group),
+                Target::Machines(machines),
                 duration_ms,
                 Pattern::Single,
             );
-            at += self.random_between(PARTITION_INTERVAL_MS.0, PARTITION_INTERVAL_MS.1);
+            at_ms += self.random_between(PARTITION_INTERVAL_MS.0, PARTITION_INTERVAL_MS.1);
         }
     }
 
@@ -229,49 +232,50 @@ impl Generator {
     fn draw_machines(&mut self) -> Vec<Target> {
         let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
         numbers.shuffle(&mut self.rng);
-        let count_max = GROUP_MAX.min(numbers.len());
+        let count_max = MACHINES_PER_GROUP_MAX.min(numbers.len());
         let count = self.rng.random_range(2..=count_max);
         numbers.truncate(count);
         numbers.into_iter().map(Target::Machine).collect()
     }
 
-    fn add_simultaneous_losses(&mut self, at: u64) {
+    fn add_simultaneous_losses(&mut self, at_ms: u64) {
         for target in self.draw_machines() {
             let duration_ms = self.draw_duration();
-            self.add(at, Fault::Lose, target, duration_ms, Pattern::Together);
+            self.add(at_ms, Fault::Lose, target, duration_ms, Pattern::Together);
         }
     }
 
-    fn add_staggered_cut_offs(&mut self, at: u64) {
+    fn add_staggered_cut_offs(&mut self, at_ms: u64) {
         let targets = self.draw_machines();
         let mut durations: Vec<u64> = targets
             .iter()
             .map(|_| self.random_between(3_000, DURATION_MS.1))
             .collect();
         durations.shuffle(&mut self.rng);
-        let mut from = at;
+        let mut start_ms = at_ms;
         for (target, duration_ms) in targets.into_iter().zip(durations) {
-            self.add(from, Fault::CutOff, target, duration_ms, Pattern::Swizzle);
-            from += self.random_between(50, 1_500);
+            self.add(start_ms, Fault::CutOff, target, duration_ms, Pattern::Swizzle);
+            start_ms += self.random_between(50, 1_500);
         }
     }
 
-    /// Draws which machines restart, and when each turn may begin at the earliest. `rolling.rs` decides the order at
+    /// Adds a restart for each machine, with the earliest time of each restart. `rolling.rs` decides the order at
     /// run time.
-    fn add_rolling_upgrade(&mut self, at: u64) {
+    fn add_rolling_upgrade(&mut self, at_ms: u64) {
         let mut numbers: Vec<u8> = (1..=self.shape.machines).collect();
         numbers.shuffle(&mut self.rng);
-        let mut from = at;
+        let mut start_ms = at_ms;
         for machine in numbers {
             let target = Target::Machine(machine);
-            self.add(from, Fault::Restart, target, 0, Pattern::Rolling);
-            from += self.random_between(500, 4_000);
+            self.add(start_ms, Fault::Restart, target, 0, Pattern::Rolling);
+            start_ms += self.random_between(500, 4_000);
         }
     }
 
-    fn add_join_storm(&mut self, at: u64) {
+    /// Restarts several processes at the same moment, so that they all join the cluster at once.
+    fn add_join_storm(&mut self, at_ms: u64) {
         for target in self.draw_machines() {
-            self.add(at, Fault::Restart, target, 0, Pattern::JoinStorm);
+            self.add(at_ms, Fault::Restart, target, 0, Pattern::JoinStorm);
         }
     }
 }
@@ -280,32 +284,32 @@ impl Generator {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::super::FAULTS;
+    use super::super::FAULT_NAMES;
     use super::*;
 
     #[test]
     fn a_seed_determines_the_schedule_and_all_kinds_are_drawn() {
-        let shape = Shape::noticed(6);
+        let shape = ScheduleShape::storm_with_notices(6);
         assert_eq!(draw(7, &shape), draw(7, &shape));
         assert_ne!(draw(7, &shape), draw(8, &shape));
-        let drawn: Vec<Planned> = (0..40)
+        let all_faults: Vec<PlannedFault> = (0..40)
             .flat_map(|seed| draw(seed, &shape).faults().to_vec())
             .collect();
-        let faults: BTreeSet<&str> = drawn.iter().map(|planned| planned.fault.name()).collect();
-        assert_eq!(faults, BTreeSet::from(FAULTS));
-        let patterns: BTreeSet<Pattern> = drawn.iter().map(|planned| planned.pattern).collect();
+        let faults: BTreeSet<&str> = all_faults.iter().map(|planned| planned.fault.name()).collect();
+        assert_eq!(faults, BTreeSet::from(FAULT_NAMES));
+        let patterns: BTreeSet<Pattern> = all_faults.iter().map(|planned| planned.pattern).collect();
         assert_eq!(patterns, BTreeSet::from(Pattern::ALL));
     }
 
     #[test]
     fn adding_notices_does_not_change_the_other_faults() {
         for seed in 0..40 {
-            let with = draw(seed, &Shape::noticed(6));
-            let others = with.faults().iter().copied();
-            let others = others.filter(|planned| !matches!(planned.fault, Fault::Notice(_)));
-            let without = draw(seed, &Shape::storm(6));
-            assert_eq!(Schedule::new(others.collect()), without);
-            assert!(with.len() > without.len());
+            let with_notices = draw(seed, &ScheduleShape::storm_with_notices(6));
+            let other_faults = with_notices.faults().iter().copied();
+            let other_faults = other_faults.filter(|planned| !matches!(planned.fault, Fault::Notice(_)));
+            let without_notices = draw(seed, &ScheduleShape::storm(6));
+            assert_eq!(Schedule::new(other_faults.collect()), without_notices);
+            assert!(with_notices.len() > without_notices.len());
         }
     }
 }

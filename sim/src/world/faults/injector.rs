@@ -1,8 +1,8 @@
 //! [`Injector`]: injects the faults of a schedule at their times, if that is safe.
 //!
 //! A fault is safe if a majority of the voters still works (`quorum.rs`). An unsafe fault waits for some seconds and is
-//! then skipped. A schedule may contain unsafe faults. So a schedule stays valid when the shrinker removes some of its
-//! faults.
+//! then skipped. Because safety is checked only at run time, a schedule stays valid when `run/minimise.rs` removes some
+//! of its faults.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,40 +13,41 @@ use rand::{Rng, SeedableRng};
 use super::action::DriverAction;
 use super::quorum::majority_survives;
 use super::roles::{resolve_target, role_name};
-use super::rolling::{Rolling, Turn};
-use super::{Fault, Planned, Schedule};
+use super::rolling::{RollingUpgrade, Turn};
+use super::{Fault, PlannedFault, Schedule};
 use crate::run::scenarios::steps::leader;
 use crate::world::World;
 
-/// A fault that is still unsafe, or still has no target, is left out after this time.
+/// A fault that is still unsafe, or whose target matches no machine, is skipped after this time.
 const SKIP_TIMEOUT: Duration = Duration::from_secs(8);
 /// A machine that is unreachable for longer than this may lose its pods. Pods are replaced after 15 s without a
 /// heartbeat, and the leader needs some seconds to reach the machine again.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(8);
-/// If two faults of a machine are closer together than this, the leader may see a single silence.
+/// If two faults of a machine are closer together than this, the leader may see them as one long outage.
 const FAULT_GAP_MIN: Duration = Duration::from_secs(10);
 
 /// Minimum time between the end of a machine's fault and a pause. Without it, two pauses in a row could stop a node for
 /// longer than the 11 s that `deploy/README.md` assumes for unique pods.
 const PAUSE_GAP_MIN: Duration = Duration::from_secs(1);
 
-/// How often to check whether a machine whose notice has run out can be taken away safely.
+/// How often to check whether a machine can be terminated safely, once its notice period is over.
 const EVICT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// For notices of 0 s: the machine goes within this many milliseconds after the notice. Its process asks the cloud
-/// every second, so it mostly learns of the notice, but too late to act.
+/// For notices of 0 s: the time from the notice to the termination of the machine. The machine's process asks the cloud
+/// every second, so it usually learns of the notice, but too late to act.
 const LATE_NOTICE_MS: (u64, u64) = (50, 1_500);
-/// A separate random stream for [`LATE_NOTICE_MS`]. Each notice seeds its own generator, so removing faults from a
-/// schedule does not change the times of the remaining notices.
-const LATE_NOTICE_STREAM: u64 = 0xfa17_5c4e_d01e_0003;
+/// Is mixed into the seed when a time is drawn from [`LATE_NOTICE_MS`]. Each notice seeds its own generator, so
+/// removing faults from a schedule does not change the times of the remaining notices.
+const LATE_NOTICE_SEED_SALT: u64 = 0xfa17_5c4e_d01e_0003;
 
 /// The state of a schedule that is being injected.
 pub struct Injector {
     started_at: Duration,
-    /// Faults that have not begun, latest first.
-    upcoming: Vec<Planned>,
-    waiting: Vec<Planned>,
-    rolling: Rolling,
+    /// Faults that are not due yet, latest first.
+    upcoming: Vec<PlannedFault>,
+    /// Faults that are due, but are not safe yet or match no machine.
+    waiting: Vec<PlannedFault>,
+    rolling_upgrade: RollingUpgrade,
     active: Vec<ActiveFault>,
     /// When the last fault of each machine ended.
     fault_ended_at: BTreeMap<String, Duration>,
@@ -56,7 +57,7 @@ pub struct Injector {
 #[derive(Debug)]
 struct Victims {
     machines: Vec<String>,
-    /// The machines among them that may be unable to work as voters.
+    /// The subset of `machines` that may be unable to work as voters because of the fault.
     impaired: Vec<String>,
 }
 
@@ -65,7 +66,7 @@ struct ActiveFault {
     fault: Fault,
     victims: Victims,
     ends_at: Duration,
-    /// After a termination notice: how long the machine is away.
+    /// Only for a termination notice: how long the machine will stay away after its termination.
     downtime: Duration,
 }
 
@@ -76,7 +77,7 @@ impl Injector {
             started_at: now,
             upcoming: schedule.faults().iter().rev().copied().collect(),
             waiting: Vec::new(),
-            rolling: Rolling::default(),
+            rolling_upgrade: RollingUpgrade::default(),
             active: Vec::new(),
             fault_ended_at: BTreeMap::new(),
         }
@@ -85,36 +86,36 @@ impl Injector {
     /// Whether all faults have ended.
     pub fn is_over(&self) -> bool {
         let have_all_begun =
-            self.upcoming.is_empty() && self.waiting.is_empty() && self.rolling.is_over();
+            self.upcoming.is_empty() && self.waiting.is_empty() && self.rolling_upgrade.is_over();
         have_all_begun && self.active.is_empty()
     }
 
     /// The next action that is due, if any. Call it again after each action.
     pub fn next(&mut self, now: Duration, world: &World) -> Option<DriverAction> {
-        // Forget the notice of a machine that another fault has taken away meanwhile.
+        // Forget the notice of a machine that was lost meanwhile because of another fault.
         self.active.retain(|active| {
             let is_notice = matches!(active.fault, Fault::Notice(_));
             !is_notice || world.cloud().is_announced(active.victims.first())
         });
-        while let Some(at) = self.active.iter().position(|active| active.ends_at <= now) {
-            let ended = self.active.remove(at);
-            if matches!(ended.fault, Fault::Notice(_)) {
-                if let Some(action) = self.evict(ended, now, world) {
+        while let Some(index) = self.active.iter().position(|active| active.ends_at <= now) {
+            let ended_fault = self.active.remove(index);
+            if matches!(ended_fault.fault, Fault::Notice(_)) {
+                if let Some(action) = self.evict(ended_fault, now, world) {
                     return Some(action);
                 }
                 continue;
             }
-            for machine in &ended.victims.machines {
+            for machine in &ended_fault.victims.machines {
                 self.fault_ended_at.insert(machine.clone(), now);
             }
-            return Some(end_action(ended.fault, &ended.victims));
+            return Some(end_action(ended_fault.fault, &ended_fault.victims));
         }
-        while let Some(next) = self
+        while let Some(planned) = self
             .upcoming
-            .pop_if(|next| self.started_at + millis(next.at_ms) <= now)
+            .pop_if(|planned| self.started_at + millis(planned.at_ms) <= now)
         {
-            if !self.rolling.try_enqueue(now, &next) {
-                self.waiting.push(next);
+            if !self.rolling_upgrade.try_enqueue(now, &planned) {
+                self.waiting.push(planned);
             }
         }
         match self.next_rolling_turn(now, world) {
@@ -122,36 +123,36 @@ impl Injector {
                 let victims = Victims::one(planned.fault, machine);
                 return Some(self.begin(&planned, victims, now, world));
             }
-            Some(Turn::LeftOut(planned)) => record_skipped(&planned, now, world),
+            Some(Turn::Skipped(planned)) => record_skipped(&planned, now, world),
             None => {}
         }
-        let mut at = 0;
-        while at < self.waiting.len() {
-            let planned = self.waiting[at];
+        let mut index = 0;
+        while index < self.waiting.len() {
+            let planned = self.waiting[index];
             if let Some(victims) = self.choose_victims(&planned, now, world) {
-                self.waiting.remove(at);
+                self.waiting.remove(index);
                 return Some(self.begin(&planned, victims, now, world));
             }
             if self.started_at + millis(planned.at_ms) + SKIP_TIMEOUT <= now {
-                self.waiting.remove(at);
+                self.waiting.remove(index);
                 record_skipped(&planned, now, world);
             } else {
-                at += 1;
+                index += 1;
             }
         }
         None
     }
 
     /// The machines that a fault hits now; `None` if that is not safe yet.
-    fn choose_victims(&self, planned: &Planned, now: Duration, world: &World) -> Option<Victims> {
+    fn choose_victims(&self, planned: &PlannedFault, now: Duration, world: &World) -> Option<Victims> {
         let mut machines = resolve_target(planned.target, world);
         match planned.fault {
             Fault::Split => self.choose_split_side(machines, world),
             Fault::Link => self.choose_link(machines, world),
             fault => {
                 let machine = machines.pop().filter(|_| machines.is_empty())?;
-                let ended = self.fault_ended_at.get(&machine);
-                let has_gap = ended.is_none_or(|ended| *ended + PAUSE_GAP_MIN <= now);
+                let last_fault_end = self.fault_ended_at.get(&machine);
+                let has_gap = last_fault_end.is_none_or(|end| *end + PAUSE_GAP_MIN <= now);
                 let is_allowed = fault != Fault::Pause || has_gap;
                 let is_allowed = is_allowed && self.can_inject(fault, &machine, world);
                 is_allowed.then(|| Victims::one(fault, machine))
@@ -159,18 +160,18 @@ impl Injector {
         }
     }
 
-    /// Chooses the side of a split that is cut off: `group` or all other machines. That side must not have a majority of
-    /// the voters. It must not contain all seed nodes either: if all seed nodes are empty and reach no other node, they
-    /// bootstrap a new cluster (see README).
+    /// Chooses the side of a split that is cut off: `group` or all other machines. That side must not have a majority
+    /// of the voters. It must not contain all seed nodes either: if all seed nodes are empty and reach no other node,
+    /// they bootstrap a new cluster.
     fn choose_split_side(&self, group: Vec<String>, world: &World) -> Option<Victims> {
         let others = world
             .machines()
-            .filter(|name| !group.iter().any(|one| one == name));
+            .filter(|name| !group.iter().any(|member| member == name));
         let others: Vec<String> = others.map(str::to_owned).collect();
         if group.is_empty() || others.is_empty() {
             return None;
         }
-        let seeds = &world.plan().names()[..world.plan().seeds];
+        let seeds = &world.plan().machine_names()[..world.plan().seed_nodes];
         let is_allowed = |side: &Vec<String>| {
             let has_all_seeds = seeds.iter().all(|seed| side.contains(seed));
             !has_all_seeds && self.is_safe(side, world)
@@ -182,8 +183,9 @@ impl Injector {
         })
     }
 
-    /// Accepts a pair of machines for a cut link only if the voters would keep their majority without the first machine,
-    /// and also without the second. A machine of the pair that does not lead then counts as unable to vote.
+    /// Accepts a pair of machines for a cut link only if the voters would keep their majority without the first
+    /// machine, and also without the second. The first machine of the pair that is not the leader then counts as
+    /// impaired.
     fn choose_link(&self, pair: Vec<String>, world: &World) -> Option<Victims> {
         let can_fail = |name: &String| self.is_safe(std::slice::from_ref(name), world);
         if pair.len() != 2 || !pair.iter().all(can_fail) {
@@ -199,18 +201,19 @@ impl Injector {
 
     /// The next restart of a rolling upgrade.
     fn next_rolling_turn(&mut self, now: Duration, world: &World) -> Option<Turn> {
-        let mut rolling = std::mem::take(&mut self.rolling);
-        let turn = rolling.next(now, world, self.upcoming.iter().rev(), |machine| {
+        let mut rolling_upgrade = std::mem::take(&mut self.rolling_upgrade);
+        let turn = rolling_upgrade.next(now, world, self.upcoming.iter().rev(), |machine| {
             self.can_inject(Fault::Restart, machine, world)
         });
-        self.rolling = rolling;
+        self.rolling_upgrade = rolling_upgrade;
         turn
     }
 
     /// Whether `fault` may hit `machine` now. Not used for faults that hit several machines.
     fn can_inject(&self, fault: Fault, machine: &str, world: &World) -> bool {
         let name = machine.to_owned();
-        let is_busy = if fault.can_disable_voter() {
+        // A machine may have one fault that can disable a voter, and one fault that cannot.
+        let has_similar_fault = if fault.can_disable_voter() {
             self.is_impaired(machine)
         } else {
             let mut active = self
@@ -219,7 +222,7 @@ impl Injector {
                 .filter(|active| !active.fault.can_disable_voter());
             active.any(|active| active.victims.machines.contains(&name))
         };
-        let is_allowed = !is_busy && world.is_running(machine);
+        let is_allowed = !has_similar_fault && world.is_running(machine);
         is_allowed && (!fault.can_disable_voter() || self.is_safe(&[name], world))
     }
 
@@ -237,7 +240,7 @@ impl Injector {
         majority_survives(world, machines, |name| self.is_impaired(name))
     }
 
-    /// Takes away a machine whose notice has run out; if that is not safe, tries again later.
+    /// Terminates a machine whose notice period is over. If that is not safe, tries again later.
     fn evict(
         &mut self,
         notice_fault: ActiveFault,
@@ -262,7 +265,7 @@ impl Injector {
             let was_received = world.cloud().notice_received_at(&machine).is_some();
             world.count("notice: 0 s, heard", u64::from(was_received));
         }
-        world.note_at(now, &format!("{machine} is taken away as {role}"));
+        world.trace_line_at(now, &format!("{machine} is taken away as {role}"));
         let victims = || Victims::one(Fault::Lose, machine.clone());
         self.active.push(ActiveFault {
             fault: Fault::Lose,
@@ -273,28 +276,29 @@ impl Injector {
         Some(start_action(Fault::Lose, &victims()))
     }
 
+    /// Records `planned` as an active fault, and returns the action that starts it.
     fn begin(
         &mut self,
-        planned: &Planned,
+        planned: &PlannedFault,
         victims: Victims,
         now: Duration,
         world: &World,
     ) -> DriverAction {
-        let Planned {
+        let PlannedFault {
             fault, duration_ms, ..
         } = *planned;
         world.count(&format!("pattern: {}", planned.pattern.name()), 1);
         let machine_names = victims.machines.join("+");
-        world.note_at(now, &format!("planned {planned} hits {machine_names}"));
-        let notice = notice_period(planned, world.plan().seed);
+        world.trace_line_at(now, &format!("planned {planned} hits {machine_names}"));
+        let time_to_termination = notice_period(planned, world.plan().seed);
         for machine in &victims.machines {
             let fault_end = self.fault_ended_at.get(machine);
-            let is_repeated = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
-            if notice.is_some()
+            let follows_recent_fault = fault_end.is_some_and(|fault_end| now < *fault_end + FAULT_GAP_MIN);
+            if time_to_termination.is_some()
                 || fault.can_disable_voter()
-                    && (millis(duration_ms) > UNREACHABLE_MAX || is_repeated)
+                    && (millis(duration_ms) > UNREACHABLE_MAX || follows_recent_fault)
             {
-                world.allow_container_ends(machine);
+                world.allow_container_stops(machine);
             }
         }
         count_coverage(fault, &victims, world);
@@ -303,7 +307,7 @@ impl Injector {
             self.active.push(ActiveFault {
                 fault,
                 victims,
-                ends_at: now + notice.unwrap_or(millis(duration_ms)),
+                ends_at: now + time_to_termination.unwrap_or(millis(duration_ms)),
                 downtime: millis(duration_ms),
             });
         }
@@ -312,7 +316,7 @@ impl Injector {
 }
 
 impl Victims {
-    /// A fault that hits only this machine.
+    /// The victims of a fault that hits only this machine.
     fn one(fault: Fault, machine: String) -> Self {
         let impaired = fault.can_disable_voter().then(|| machine.clone());
         Self {
@@ -356,20 +360,20 @@ fn count_coverage(fault: Fault, victims: &Victims, world: &World) {
     }
 }
 
-fn record_skipped(planned: &Planned, now: Duration, world: &World) {
+fn record_skipped(planned: &PlannedFault, now: Duration, world: &World) {
     world.count(&format!("left out: {}", planned.fault.name()), 1);
-    world.note_at(now, &format!("left out: {planned}"));
+    world.trace_line_at(now, &format!("left out: {planned}"));
 }
 
 const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// The time between a termination notice and the machine's end; `None` for other faults.
-fn notice_period(planned: &Planned, seed: u64) -> Option<Duration> {
+/// The time between a termination notice and the machine's termination; `None` for other faults.
+fn notice_period(planned: &PlannedFault, seed: u64) -> Option<Duration> {
     match planned.fault {
         Fault::Notice(0) => {
-            let seed = seed ^ LATE_NOTICE_STREAM ^ planned.at_ms.rotate_left(32);
+            let seed = seed ^ LATE_NOTICE_SEED_SALT ^ planned.at_ms.rotate_left(32);
             let mut rng = StdRng::seed_from_u64(seed);
             Some(millis(
                 rng.random_range(LATE_NOTICE_MS.0..=LATE_NOTICE_MS.1),
@@ -408,8 +412,8 @@ fn end_action(fault: Fault, victims: &Victims) -> DriverAction {
         Fault::CutOff | Fault::Mute | Fault::Deaf => DriverAction::Heal(machine),
         Fault::Slow(_) => DriverAction::Slow(machine, 0),
         Fault::Pause => DriverAction::Resume(machine),
-        Fault::Skew { jump_ms, .. } => DriverAction::SetRight(machine, -i64::from(jump_ms)),
-        Fault::Split => DriverAction::Unite(victims.machines.clone()),
+        Fault::Skew { jump_ms, .. } => DriverAction::CorrectClock(machine, -i64::from(jump_ms)),
+        Fault::Split => DriverAction::HealSplit(victims.machines.clone()),
         Fault::Link => DriverAction::HealLink(machine, victims.last().to_owned()),
     }
 }
@@ -421,8 +425,8 @@ mod tests {
     use crate::world::Plan;
 
     #[test]
-    fn a_fault_without_a_target_waits_and_is_left_out() {
-        let world = World::new(&Plan::of(1, 3), &Trace::none());
+    fn a_fault_whose_target_matches_no_machine_waits_and_is_skipped() {
+        let world = World::new(&Plan::new(1, 3), &Trace::none());
         let schedule = "0 lose leader 1000 single".parse().unwrap();
         let mut injector = Injector::new(&schedule, Duration::ZERO);
         assert_eq!(injector.next(Duration::ZERO, &world), None);
@@ -433,8 +437,8 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_of_0_s_comes_shortly_before_the_end() {
-        let mut all = Vec::new();
+    fn a_machine_is_terminated_shortly_after_a_notice_of_0_seconds() {
+        let mut periods = Vec::new();
         for seed in 1..=20 {
             let schedule: Schedule = "700 notice:0 machine:1 1000 single".parse().unwrap();
             let planned = &schedule.faults()[0];
@@ -448,9 +452,9 @@ mod tests {
                 "seed {seed}: {period:?}"
             );
             assert_eq!(notice_period(planned, seed), Some(period));
-            all.push(period);
+            periods.push(period);
         }
-        all.dedup();
-        assert!(all.len() > 1, "the delay must depend on the seed");
+        periods.dedup();
+        assert!(periods.len() > 1, "the delay must depend on the seed");
     }
 }

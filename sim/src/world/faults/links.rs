@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use super::action::DriverAction;
 use crate::run::driver::LATENCY_MS;
-use crate::world::{CLIENT, World};
+use crate::world::{CLIENT_HOST, World};
 
-/// The network faults of each machine. Clients reach every machine that is not lost, with the usual latency even if it
-/// is slow.
+/// The network faults of each machine. Clients reach every machine that is not lost; a slow machine is slow for them
+/// too.
 #[derive(Debug, Default)]
 pub struct Links {
     /// Machines that are off the network.
     pub lost: BTreeSet<String>,
     /// Machines that are cut off from all others, in both directions.
-    pub cut: BTreeSet<String>,
+    pub cut_off: BTreeSet<String>,
     /// Machines whose messages reach no other machine.
     pub mute: BTreeSet<String>,
     /// Machines that receive nothing from other machines.
@@ -23,33 +23,33 @@ pub struct Links {
     /// Groups of machines that reach each other, but no other machine.
     pub splits: Vec<BTreeSet<String>>,
     /// Pairs of machines that do not reach each other.
-    pub links: Vec<BTreeSet<String>>,
+    pub cut_pairs: Vec<BTreeSet<String>>,
     /// One-way latency of each slow machine, in milliseconds.
     pub slow: BTreeMap<String, u32>,
-    /// Links that do not have the usual latency now.
+    /// The latencies that are set in turmoil now, for each pair of hosts whose link is slow.
     applied_latencies: BTreeMap<(String, String), u32>,
 }
 
 impl Links {
     fn is_cut(&self, from: &str, to: &str) -> bool {
-        let lost = self.lost.contains(from) || self.lost.contains(to);
+        let is_lost = self.lost.contains(from) || self.lost.contains(to);
         let is_dropped = || {
-            let cut = self.cut.contains(from) || self.cut.contains(to);
+            let is_cut_off = self.cut_off.contains(from) || self.cut_off.contains(to);
             let splits_them = |group: &BTreeSet<String>| group.contains(from) != group.contains(to);
             let is_their_link = |pair: &BTreeSet<String>| pair.contains(from) && pair.contains(to);
-            cut || self.mute.contains(from)
+            is_cut_off || self.mute.contains(from)
                 || self.deaf.contains(to)
                 || self.splits.iter().any(splits_them)
-                || self.links.iter().any(is_their_link)
+                || self.cut_pairs.iter().any(is_their_link)
         };
-        lost || (from != CLIENT && to != CLIENT && is_dropped())
+        is_lost || (from != CLIENT_HOST && to != CLIENT_HOST && is_dropped())
     }
 
-    /// Applies an action that changes the network; lost machines are handled by the driver.
+    /// Applies an action that changes the network; the driver itself updates `lost`.
     pub fn apply(&mut self, action: &DriverAction) {
         match action {
             DriverAction::CutOff(name) => {
-                self.cut.insert(name.clone());
+                self.cut_off.insert(name.clone());
             }
             DriverAction::Mute(name) => {
                 self.mute.insert(name.clone());
@@ -58,17 +58,17 @@ impl Links {
                 self.deaf.insert(name.clone());
             }
             DriverAction::Heal(name) => {
-                for faults in [&mut self.cut, &mut self.mute, &mut self.deaf] {
-                    faults.remove(name);
+                for machines in [&mut self.cut_off, &mut self.mute, &mut self.deaf] {
+                    machines.remove(name);
                 }
             }
             DriverAction::Split(names) => self.splits.push(names.iter().cloned().collect()),
-            DriverAction::Unite(names) => remove_one(&mut self.splits, names),
+            DriverAction::HealSplit(names) => end_one_fault(&mut self.splits, names),
             DriverAction::CutLink(one, other) => {
-                self.links.push([one.clone(), other.clone()].into());
+                self.cut_pairs.push([one.clone(), other.clone()].into());
             }
             DriverAction::HealLink(one, other) => {
-                remove_one(&mut self.links, &[one.clone(), other.clone()]);
+                end_one_fault(&mut self.cut_pairs, &[one.clone(), other.clone()]);
             }
             DriverAction::Slow(name, 0) => {
                 self.slow.remove(name);
@@ -79,12 +79,12 @@ impl Links {
             DriverAction::LoseMachine(_)
             | DriverAction::ReturnMachine(_)
             | DriverAction::RestartProcess(_)
-            | DriverAction::StartNext(_)
+            | DriverAction::StartNextProcess(_)
             | DriverAction::Announce(..)
             | DriverAction::Pause(_)
             | DriverAction::Resume(_)
             | DriverAction::Skew(..)
-            | DriverAction::SetRight(..) => {}
+            | DriverAction::CorrectClock(..) => {}
         }
     }
 
@@ -96,19 +96,20 @@ impl Links {
     pub fn sync(&mut self, sim: &turmoil::Sim<'_>, world: &World) {
         let hosts: Vec<String> = world
             .machines()
-            .chain([CLIENT])
+            .chain([CLIENT_HOST])
             .map(str::to_owned)
             .collect();
-        for (at, from) in hosts.iter().enumerate() {
+        for (index, from) in hosts.iter().enumerate() {
             for to in hosts.iter().filter(|to| *to != from) {
-                let cut = self.is_cut(from, to);
-                match (world.cuts().set(from, to, cut), cut) {
+                let is_cut = self.is_cut(from, to);
+                let has_changed = world.cut_links().set(from, to, is_cut);
+                match (has_changed, is_cut) {
                     (false, _) => {}
                     (true, true) => sim.partition_oneway(from.as_str(), to.as_str()),
                     (true, false) => sim.repair_oneway(from.as_str(), to.as_str()),
                 }
             }
-            for to in &hosts[at + 1..] {
+            for to in &hosts[index + 1..] {
                 self.sync_latency(sim, from, to);
             }
         }
@@ -133,10 +134,10 @@ impl Links {
 }
 
 /// Ends one fault between these machines. A second, equal fault may have begun meanwhile; it stays active.
-fn remove_one(all: &mut Vec<BTreeSet<String>>, names: &[String]) {
+fn end_one_fault(active_faults: &mut Vec<BTreeSet<String>>, names: &[String]) {
     let names = names.iter().cloned().collect();
-    let position = all.iter().position(|group| *group == names);
-    all.remove(position.expect("only an active fault can end"));
+    let position = active_faults.iter().position(|group| *group == names);
+    active_faults.remove(position.expect("only an active fault can end"));
 }
 
 #[cfg(test)]
@@ -146,10 +147,10 @@ mod tests {
     #[test]
     fn overlapping_faults_do_not_undo_each_other() {
         let mut links = Links::default();
-        links.cut.extend(["n1".to_owned(), "n2".to_owned()]);
+        links.cut_off.extend(["n1".to_owned(), "n2".to_owned()]);
         assert!(links.is_cut("n1", "n2") && links.is_cut("n2", "n3"));
-        assert!(!links.is_cut("n1", CLIENT), "clients still reach n1");
-        links.cut.remove("n1");
+        assert!(!links.is_cut("n1", CLIENT_HOST), "clients still reach n1");
+        links.cut_off.remove("n1");
         assert!(links.is_cut("n1", "n2"), "n2 is still cut off");
         assert!(!links.is_cut("n1", "n3"));
     }
@@ -159,13 +160,13 @@ mod tests {
         let group = |names: [&str; 2]| names.map(str::to_owned).into();
         let mut links = Links {
             splits: vec![group(["n1", "n2"])],
-            links: vec![group(["n3", "n4"])],
+            cut_pairs: vec![group(["n3", "n4"])],
             ..Links::default()
         };
         assert!(links.is_cut("n1", "n3") && links.is_cut("n3", "n2"));
         assert!(!links.is_cut("n1", "n2") && !links.is_cut("n3", "n5"));
         assert!(links.is_cut("n3", "n4") && links.is_cut("n4", "n3"));
-        assert!(!links.is_cut("n4", "n5") && !links.is_cut("n3", CLIENT));
+        assert!(!links.is_cut("n4", "n5") && !links.is_cut("n3", CLIENT_HOST));
         links.splits.clear();
         assert!(!links.is_cut("n1", "n3") && links.is_cut("n3", "n4"));
     }
@@ -178,6 +179,6 @@ mod tests {
         assert!(links.is_cut("n1", "n3") && !links.is_cut("n3", "n1"));
         assert!(links.is_cut("n3", "n2") && !links.is_cut("n2", "n3"));
         links.lost.insert("n3".to_owned());
-        assert!(links.is_cut("n3", CLIENT) && links.is_cut(CLIENT, "n3"));
+        assert!(links.is_cut("n3", CLIENT_HOST) && links.is_cut(CLIENT_HOST, "n3"));
     }
 }

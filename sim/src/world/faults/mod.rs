@@ -1,8 +1,8 @@
 //! Faults as plain data: what happens to which machine, when, and for how long.
 //!
-//! A schedule is drawn from the seed before the run (`draw.rs`), can be printed, parsed and shrunk as text (`text.rs`),
-//! and is carried out by the driver (`injector.rs`). A target may be a role, such as the leader: the machine is looked
-//! up when the fault begins.
+//! A schedule is drawn from the seed before the run (`draw.rs`), can be printed and parsed (`text.rs`), and is carried
+//! out during the run (`injector.rs`). A target may be a role, such as the leader: the machine is looked up when the
+//! fault begins.
 
 pub mod action;
 pub mod draw;
@@ -34,13 +34,13 @@ pub enum Fault {
     Deaf,
     /// Each message from or to the machine is delayed by this many milliseconds.
     Slow(u32),
-    /// The machine's process is not scheduled.
+    /// The machine's process is suspended, as by SIGSTOP.
     Pause,
     /// The machine's clocks run at a wrong rate, and its wall clock jumps.
     Skew {
-        /// Percentage of the true rate.
+        /// The clocks' rate, in percent of the correct rate.
         percent: u32,
-        /// Milliseconds, forwards or back.
+        /// The jump of the wall clock in milliseconds; negative for a jump back.
         jump_ms: i32,
     },
     /// The machines form two groups, and no message passes between the groups.
@@ -60,24 +60,24 @@ pub enum Target {
     Learner(u8),
     /// One of the machines without a replica, by number (modulo how many there are).
     Worker(u8),
-    /// The machine of this number, from 1.
+    /// The machine with this number: 1 for `n1`, and so on.
     Machine(u8),
     /// Several machines together.
-    Machines(Group),
+    Machines(MachineSet),
 }
 
-/// A set of machines by number, from 1 to [`Group::NUMBER_MAX`].
+/// A set of machine numbers, from 1 to [`MachineSet::NUMBER_MAX`]. Bit `n` stands for machine `n`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Group(u32);
+pub struct MachineSet(u32);
 
-impl Group {
+impl MachineSet {
     /// The largest machine number. A world never has more machines than this.
     pub const NUMBER_MAX: u8 = 31;
 
     /// Adds a machine.
     ///
     /// # Panics
-    /// If the number is greater than [`Group::NUMBER_MAX`].
+    /// If the number is greater than [`MachineSet::NUMBER_MAX`].
     #[must_use]
     pub fn with(self, number: u8) -> Self {
         assert!(
@@ -93,24 +93,24 @@ impl Group {
     }
 }
 
-/// The group of faults that a fault belongs to; for readers of a schedule, and for the coverage counters.
+/// How a fault is combined with other faults. The pattern appears in printed schedules and in coverage counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Pattern {
     /// A single fault.
     Single,
     /// Several machines vanish at the same moment.
     Together,
-    /// Machines are cut off one by one and reconnected in another order.
+    /// Machines are cut off one by one and reconnected in another order. The name comes from FoundationDB's simulator.
     Swizzle,
     /// All processes restart, one after the other (`rolling.rs`).
     Rolling,
-    /// Many processes start at the same moment.
+    /// Several processes restart at the same moment, and join the cluster at once.
     JoinStorm,
 }
 
 /// One fault of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Planned {
+pub struct PlannedFault {
     /// Milliseconds from the start of the schedule.
     pub at_ms: u64,
     /// What happens.
@@ -119,23 +119,23 @@ pub struct Planned {
     pub target: Target,
     /// Duration in milliseconds; 0 if the fault has none.
     pub duration_ms: u64,
-    /// The group of faults that it belongs to.
+    /// How the fault is combined with other faults.
     pub pattern: Pattern,
 }
 
 /// Faults, ordered by time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Schedule(Vec<Planned>);
+pub struct Schedule(Vec<PlannedFault>);
 
 impl Schedule {
-    /// Sorts the faults.
-    pub fn new(mut faults: Vec<Planned>) -> Self {
+    /// Creates a schedule from faults in any order.
+    pub fn new(mut faults: Vec<PlannedFault>) -> Self {
         faults.sort();
         Self(faults)
     }
 
     /// Its faults.
-    pub fn faults(&self) -> &[Planned] {
+    pub fn faults(&self) -> &[PlannedFault] {
         &self.0
     }
 
@@ -153,7 +153,7 @@ impl Schedule {
     #[must_use]
     pub fn without(&self, range: std::ops::Range<usize>) -> Self {
         let kept = self.0.iter().enumerate();
-        let kept = kept.filter(|(at, _)| !range.contains(at));
+        let kept = kept.filter(|(index, _)| !range.contains(index));
         Self(kept.map(|(_, fault)| *fault).collect())
     }
 }
@@ -205,7 +205,7 @@ impl Pattern {
 }
 
 /// Names of all kinds of faults that random schedules contain.
-pub const FAULTS: [&str; 11] = [
+pub const FAULT_NAMES: [&str; 11] = [
     "lose", "notice", "restart", "cut-off", "mute", "deaf", "slow", "pause", "skew", "split",
     "link",
 ];

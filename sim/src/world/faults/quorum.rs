@@ -1,4 +1,5 @@
-//! Decides which machines may fail now while a majority of the voters keeps working. Every random schedule needs this.
+//! Decides which machines may fail now while a majority of the voters keeps working. The faults of a random schedule
+//! are injected only if they pass this check.
 //!
 //! The check is pessimistic: a fault is allowed only if every configuration that may still become valid keeps a
 //! majority. A configuration is valid as soon as it is in a leader's log. The previous configuration becomes valid
@@ -12,26 +13,27 @@ use kagero::raft::{Configuration, PeerId, Term};
 
 use crate::world::World;
 
-/// Whether the voters keep their majority if these machines fail in addition to those that are `is_impaired`.
+/// Whether the voters keep their majority if `machines` fail. The machines for which `is_impaired` returns true count
+/// as failed too.
 pub fn majority_survives(
     world: &World,
     machines: &[String],
     is_impaired: impl Fn(&str) -> bool,
 ) -> bool {
-    let working: BTreeSet<PeerId> = world
+    let working_ids: BTreeSet<PeerId> = world
         .incarnations()
         .iter()
         .filter(|(name, _)| !machines.contains(name) && !is_impaired(name))
         .map(|(_, id)| *id)
         .collect();
     let mut configurations = Vec::new();
-    world.for_each_cluster_view(|name, published, _| {
+    world.for_each_cluster_view(|name, view, _| {
         if !is_impaired(name) {
             let SoftState {
                 term,
                 configuration,
                 ..
-            } = &published.soft_state;
+            } = &view.soft_state;
             configurations.push((*term, configuration.clone()));
         }
     });
@@ -40,7 +42,7 @@ pub fn majority_survives(
         configuration,
     });
     let replicas: Vec<Replica<'_>> = replicas.collect();
-    keeps_majority(&replicas, &working)
+    has_working_majority(&replicas, &working_ids)
 }
 
 /// Like [`majority_survives`] for one machine, but ignores all active faults except lost machines.
@@ -57,13 +59,13 @@ pub struct Replica<'a> {
     pub configuration: &'a Configuration,
 }
 
-/// Whether a majority of the voters remains if only these processes work.
-pub fn keeps_majority(replicas: &[Replica<'_>], working: &BTreeSet<PeerId>) -> bool {
+/// Whether a majority of the voters remains if only the processes in `working_ids` work.
+pub fn has_working_majority(replicas: &[Replica<'_>], working_ids: &BTreeSet<PeerId>) -> bool {
     let Some(newest_term) = replicas.iter().map(|replica| replica.term).max() else {
         return false;
     };
     let has_quorum = |voters: &BTreeSet<PeerId>| {
-        let remaining = voters.intersection(working).count();
+        let remaining = voters.intersection(working_ids).count();
         voters.is_empty() || remaining > voters.len() / 2
     };
     replicas
@@ -90,7 +92,8 @@ mod tests {
         }
     }
 
-    fn keeps(configurations: &[(Term, &Configuration)], working: &[u64]) -> bool {
+    /// Calls `has_working_majority` for replicas that are given as pairs of term and configuration.
+    fn has_majority(configurations: &[(Term, &Configuration)], working_ids: &[u64]) -> bool {
         let replicas: Vec<Replica<'_>> = configurations
             .iter()
             .map(|(term, configuration)| Replica {
@@ -98,31 +101,31 @@ mod tests {
                 configuration,
             })
             .collect();
-        keeps_majority(&replicas, &peers(working))
+        has_working_majority(&replicas, &peers(working_ids))
     }
 
     #[test]
     fn two_of_three_are_a_majority_and_one_is_not() {
-        let three = configuration(&[1, 2, 3], &[]);
-        assert!(keeps(&[(1, &three)], &[1, 2, 9]));
-        assert!(!keeps(&[(1, &three)], &[1, 8, 9]));
-        assert!(!keeps(&[], &[1, 2, 3]), "a majority needs replicas");
+        let three_voters = configuration(&[1, 2, 3], &[]);
+        assert!(has_majority(&[(1, &three_voters)], &[1, 2, 9]));
+        assert!(!has_majority(&[(1, &three_voters)], &[1, 8, 9]));
+        assert!(!has_majority(&[], &[1, 2, 3]), "without a replica, no majority is known");
     }
 
     #[test]
     fn both_halves_of_a_joint_configuration_count() {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3]);
-        assert!(keeps(&[(1, &joint)], &[1, 2]));
-        assert!(!keeps(&[(1, &joint)], &[2, 4]));
+        assert!(has_majority(&[(1, &joint)], &[1, 2]));
+        assert!(!has_majority(&[(1, &joint)], &[2, 4]));
     }
 
     #[test]
-    fn configuration_that_only_the_leader_has_may_be_lost() {
+    fn an_older_configuration_of_the_newest_term_needs_a_majority_too() {
         let joint = configuration(&[1, 2, 4], &[1, 2, 3]);
         let new = configuration(&[1, 2, 4], &[]);
-        assert!(!keeps(&[(5, &new), (5, &joint)], &[2, 4]));
+        assert!(!has_majority(&[(5, &new), (5, &joint)], &[2, 4]));
         assert!(
-            keeps(&[(5, &new), (4, &joint)], &[2, 4]),
+            has_majority(&[(5, &new), (4, &joint)], &[2, 4]),
             "older terms are ignored"
         );
     }

@@ -8,7 +8,7 @@ use super::Target;
 use crate::run::scenarios::steps::leader;
 use crate::world::World;
 
-/// A machine's role, in the order in which a cluster is upgraded.
+/// A machine's role. The order of the variants is the order in which a rolling upgrade restarts machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// Has no replica.
@@ -52,13 +52,13 @@ pub fn role_name(machine: &str, world: &World) -> &'static str {
     role(machine, world).map_or("anybody", Role::name)
 }
 
-/// The leader, and the configuration that it leads.
+/// The leader's name and its Raft configuration.
 fn leader_and_configuration(world: &World) -> Option<(String, Arc<Configuration>)> {
     let leader = leader(world)?;
     let mut configuration = None;
-    world.for_each_cluster_view(|name, published, _| {
+    world.for_each_cluster_view(|name, view, _| {
         if name == leader {
-            configuration = Some(published.soft_state.configuration.clone());
+            configuration = Some(view.soft_state.configuration.clone());
         }
     });
     Some((leader, configuration?))
@@ -68,8 +68,8 @@ fn leader_and_configuration(world: &World) -> Option<(String, Arc<Configuration>
 pub fn resolve_target(target: Target, world: &World) -> Vec<String> {
     let by_number = |number: u8| {
         let mut machines = world.machines();
-        let found = machines.find(|name| *name == format!("n{number}"));
-        found.map(str::to_owned)
+        let machine = machines.find(|name| *name == format!("n{number}"));
+        machine.map(str::to_owned)
     };
     match target {
         Target::Machine(number) => by_number(number).into_iter().collect(),
@@ -82,10 +82,10 @@ pub fn resolve_target(target: Target, world: &World) -> Vec<String> {
 fn machine_in_role(target: Target, world: &World) -> Option<String> {
     let (leader, configuration) = leader_and_configuration(world)?;
     let incarnations = world.incarnations();
-    let machines_where = |wanted: &dyn Fn(&PeerId) -> bool| -> Vec<String> {
+    let machines_where = |predicate: &dyn Fn(&PeerId) -> bool| -> Vec<String> {
         let others = incarnations.iter().filter(|(name, _)| **name != leader);
-        let wanted = others.filter(|(_, id)| wanted(id));
-        wanted.map(|(name, _)| name.clone()).collect()
+        let matching = others.filter(|(_, id)| predicate(id));
+        matching.map(|(name, _)| name.clone()).collect()
     };
     let is_voter = |id: &PeerId| configuration.voters.contains(id);
     let is_learner = |id: &PeerId| configuration.learners.contains(id);
@@ -98,9 +98,9 @@ fn machine_in_role(target: Target, world: &World) -> Option<String> {
             number,
         ),
         Target::Machine(_) | Target::Machines(_) => {
-            unreachable!("the caller resolves machines by name")
+            unreachable!("the caller resolves machine numbers")
         }
     };
-    let at = usize::from(number).checked_rem(candidates.len())?;
-    Some(candidates[at].clone())
+    let index = usize::from(number).checked_rem(candidates.len())?;
+    Some(candidates[index].clone())
 }

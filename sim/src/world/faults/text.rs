@@ -1,12 +1,13 @@
-//! Prints and parses schedules, e.g. `12340 lose leader 8200 single`, so that a command line can replay them. Faults
-//! are separated by `;` or line ends. Times are in milliseconds.
+//! Prints and parses schedules, e.g. `12340 lose leader 8200 single`, so that they can be given on the command line.
+//! The words of a fault are its start time, kind, target, duration and pattern. Faults are separated by `;` or line
+//! ends. Times are in milliseconds.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::{Fault, Group, Pattern, Planned, Schedule, Target};
+use super::{Fault, MachineSet, Pattern, PlannedFault, Schedule, Target};
 
-/// A text that is not a schedule.
+/// The error for a part of a schedule that is not a valid fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text:?} is not a fault; expected e.g. `12340 lose leader 8200 single`")]
 pub struct ParseError {
@@ -33,16 +34,16 @@ impl fmt::Display for Target {
             Self::Learner(number) => write!(f, "learner:{number}"),
             Self::Worker(number) => write!(f, "worker:{number}"),
             Self::Machine(number) => write!(f, "machine:{number}"),
-            Self::Machines(group) => {
+            Self::Machines(machines) => {
                 let numbers: Vec<String> =
-                    group.numbers().map(|number| number.to_string()).collect();
+                    machines.numbers().map(|number| number.to_string()).collect();
                 write!(f, "machines:{}", numbers.join("+"))
             }
         }
     }
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
             at_ms,
@@ -61,7 +62,7 @@ impl fmt::Display for Planned {
 
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let faults: Vec<String> = self.faults().iter().map(Planned::to_string).collect();
+        let faults: Vec<String> = self.faults().iter().map(PlannedFault::to_string).collect();
         f.write_str(&faults.join("; "))
     }
 }
@@ -69,19 +70,19 @@ impl fmt::Display for Schedule {
 fn parse_fault(text: &str) -> Option<Fault> {
     let mut words = text.split(':');
     let name = words.next()?;
-    let mut number = || words.next()?.parse::<i32>().ok();
+    let mut next_number = || words.next()?.parse::<i32>().ok();
     let fault = match name {
         "lose" => Fault::Lose,
-        "notice" => Fault::Notice(number()?.try_into().ok()?),
+        "notice" => Fault::Notice(next_number()?.try_into().ok()?),
         "restart" => Fault::Restart,
         "cut-off" => Fault::CutOff,
         "mute" => Fault::Mute,
         "deaf" => Fault::Deaf,
-        "slow" => Fault::Slow(number()?.try_into().ok()?),
+        "slow" => Fault::Slow(next_number()?.try_into().ok()?),
         "pause" => Fault::Pause,
         "skew" => Fault::Skew {
-            percent: number()?.try_into().ok()?,
-            jump_ms: number()?,
+            percent: next_number()?.try_into().ok()?,
+            jump_ms: next_number()?,
         },
         "split" => Fault::Split,
         "link" => Fault::Link,
@@ -93,7 +94,7 @@ fn parse_fault(text: &str) -> Option<Fault> {
 fn parse_target(text: &str) -> Option<Target> {
     let (name, number) = text.split_once(':').unwrap_or((text, "0"));
     if name == "machines" {
-        return Some(Target::Machines(parse_group(number)?));
+        return Some(Target::Machines(parse_machine_set(number)?));
     }
     let number = number.parse().ok()?;
     match name {
@@ -106,18 +107,18 @@ fn parse_target(text: &str) -> Option<Target> {
     }
 }
 
-fn parse_group(text: &str) -> Option<Group> {
-    text.split('+').try_fold(Group::default(), |group, number| {
+fn parse_machine_set(text: &str) -> Option<MachineSet> {
+    text.split('+').try_fold(MachineSet::default(), |machines, number| {
         let number: u8 = number.parse().ok()?;
-        (1..=Group::NUMBER_MAX)
+        (1..=MachineSet::NUMBER_MAX)
             .contains(&number)
-            .then(|| group.with(number))
+            .then(|| machines.with(number))
     })
 }
 
-fn parse_planned(text: &str) -> Option<Planned> {
+fn parse_planned_fault(text: &str) -> Option<PlannedFault> {
     let mut words = text.split_whitespace();
-    let planned = Planned {
+    let planned = PlannedFault {
         at_ms: words.next()?.parse().ok()?,
         fault: parse_fault(words.next()?)?,
         target: parse_target(words.next()?)?,
@@ -137,11 +138,11 @@ impl FromStr for Schedule {
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
         let lines = text.split([';', '\n']).map(str::trim);
-        let faults: Result<Vec<Planned>, ParseError> = lines
+        let faults: Result<Vec<PlannedFault>, ParseError> = lines
             .filter(|line| !line.is_empty())
             .map(|line| {
                 let text = line.to_owned();
-                parse_planned(line).ok_or(ParseError { text })
+                parse_planned_fault(line).ok_or(ParseError { text })
             })
             .collect();
         Ok(Self::new(faults?))
@@ -150,22 +151,22 @@ impl FromStr for Schedule {
 
 #[cfg(test)]
 mod tests {
-    use super::super::draw::{Shape, draw};
+    use super::super::draw::{ScheduleShape, draw};
     use super::*;
 
     #[test]
-    fn printed_schedule_can_be_read_again() {
+    fn a_printed_schedule_can_be_parsed_and_invalid_text_is_rejected() {
         for seed in 0..50 {
-            for shape in [Shape::storm(7), Shape::noticed(7)] {
+            for shape in [ScheduleShape::storm(7), ScheduleShape::storm_with_notices(7)] {
                 let schedule = draw(seed, &shape);
                 assert_eq!(schedule.to_string().parse(), Ok(schedule));
             }
         }
         let split: Schedule = "12 split machines:1+3 400 single".parse().unwrap();
-        let Target::Machines(group) = split.faults()[0].target else {
+        let Target::Machines(machines) = split.faults()[0].target else {
             panic!("{split}");
         };
-        assert_eq!(group.numbers().collect::<Vec<_>>(), [1, 3]);
+        assert_eq!(machines.numbers().collect::<Vec<_>>(), [1, 3]);
         assert!(
             "12 link machines:1+32 3 single"
                 .parse::<Schedule>()

@@ -1,7 +1,8 @@
 //! Starts and removes a hundred containers with Kagero and with Docker: `cargo bench -p kagero-containers`.
 //!
-//! Both give each container a network of its own without an interface, the same busybox and the same limits, eight at a
-//! time. Needs root, busybox-static and a Docker engine at its usual socket.
+//! With both, each container has the same busybox, the same limits and its own network namespace without an interface.
+//! Eight containers are handled at a time. The benchmark needs root, busybox-static and a Docker engine at its usual
+//! socket.
 
 #![allow(
     clippy::unwrap_used,
@@ -21,14 +22,14 @@ use std::time::{Duration, Instant};
 use common::{Node, shell};
 use kagero_containers::{ContainerDescription, Resources, SandboxDescription};
 
-const CONTAINERS: usize = 100;
+const CONTAINER_COUNT: usize = 100;
 const CONCURRENCY: usize = 8;
 const ROUNDS: usize = 3;
-const MEMORY: u64 = 64 << 20;
+const MEMORY_LIMIT: u64 = 64 << 20;
 const IMAGE: &str = "kagero-bench-containers";
 const SCRIPT: &str = "exec sleep 1000";
 
-/// Calls `work` with each container's number, `CONCURRENCY` at a time.
+/// Calls `work` with each container's number, `CONCURRENCY` at a time. Returns the total time.
 fn time_for_all(work: impl Fn(usize) + Sync) -> Duration {
     let start = Instant::now();
     let next = AtomicUsize::new(0);
@@ -37,7 +38,7 @@ fn time_for_all(work: impl Fn(usize) + Sync) -> Duration {
             scope.spawn(|| {
                 loop {
                     let number = next.fetch_add(1, Ordering::Relaxed);
-                    if number >= CONTAINERS {
+                    if number >= CONTAINER_COUNT {
                         break;
                     }
                     work(number);
@@ -48,7 +49,7 @@ fn time_for_all(work: impl Fn(usize) + Sync) -> Duration {
     start.elapsed()
 }
 
-/// The memory of all processes whose program is one of these, each page counted once, in MB.
+/// The memory of all processes whose command line contains one of `programs`, each page counted once, in MB.
 fn memory_megabytes(programs: &[&str]) -> f64 {
     let mut kilobytes = 0.0;
     for entry in fs::read_dir("/proc").unwrap() {
@@ -68,7 +69,7 @@ fn memory_megabytes(programs: &[&str]) -> f64 {
 struct Round {
     start_time: Duration,
     remove_time: Duration,
-    megabytes: f64,
+    overhead_megabytes: f64,
 }
 
 fn kagero_round(node: &Node) -> Round {
@@ -82,7 +83,7 @@ fn kagero_round(node: &Node) -> Round {
         let sandbox = containers.create_sandbox(&id, &description).unwrap();
         let container = ContainerDescription {
             resources: Resources {
-                memory_bytes: Some(MEMORY),
+                memory_bytes: Some(MEMORY_LIMIT),
                 ..Resources::default()
             },
             namespaces: sandbox.namespaces(),
@@ -90,7 +91,7 @@ fn kagero_round(node: &Node) -> Round {
         };
         node.start(&id, &container);
     });
-    let megabytes = memory_megabytes(&[&format!("keeper {}", node.settings.state.display())]);
+    let overhead_megabytes = memory_megabytes(&[&format!("keeper {}", node.settings.state.display())]);
     let remove_time = time_for_all(|number| {
         let id = format!("c{number}");
         containers.remove(&id).unwrap();
@@ -99,7 +100,7 @@ fn kagero_round(node: &Node) -> Round {
     Round {
         start_time,
         remove_time,
-        megabytes,
+        overhead_megabytes,
     }
 }
 
@@ -120,9 +121,9 @@ fn docker_request(method: &str, path: &str, body: &str) -> String {
 
 fn docker_round() -> Round {
     let start_time = time_for_all(|number| {
-        let host = format!(r#"{{"NetworkMode":"none","Memory":{MEMORY}}}"#);
+        let host_config = format!(r#"{{"NetworkMode":"none","Memory":{MEMORY_LIMIT}}}"#);
         let command = format!(r#"["/bin/sh","-c","{SCRIPT}"]"#);
-        let body = format!(r#"{{"Image":"{IMAGE}","Cmd":{command},"HostConfig":{host}}}"#);
+        let body = format!(r#"{{"Image":"{IMAGE}","Cmd":{command},"HostConfig":{host_config}}}"#);
         docker_request(
             "POST",
             &format!("/containers/create?name={IMAGE}-{number}"),
@@ -130,7 +131,7 @@ fn docker_round() -> Round {
         );
         docker_request("POST", &format!("/containers/{IMAGE}-{number}/start"), "");
     });
-    let megabytes = memory_megabytes(&["dockerd", "containerd"]);
+    let overhead_megabytes = memory_megabytes(&["dockerd", "containerd"]);
     let remove_time = time_for_all(|number| {
         docker_request(
             "DELETE",
@@ -141,7 +142,7 @@ fn docker_round() -> Round {
     Round {
         start_time,
         remove_time,
-        megabytes,
+        overhead_megabytes,
     }
 }
 
@@ -149,7 +150,7 @@ fn main() {
     let node = Node::new();
     node.import_to_docker(IMAGE);
     println!(
-        "{CONTAINERS} containers, {CONCURRENCY} at a time: seconds to start, to remove; MB beside the containers"
+        "{CONTAINER_COUNT} containers, {CONCURRENCY} at a time: seconds to start, to remove; MB beside the containers"
     );
     for _ in 0..ROUNDS {
         for (name, round) in [("kagero", kagero_round(&node)), ("docker", docker_round())] {
@@ -159,7 +160,7 @@ fn main() {
             );
             println!(
                 "{name}  {start_time:6.2}  {remove_time:6.2}  {:6.1}",
-                round.megabytes
+                round.overhead_megabytes
             );
         }
     }

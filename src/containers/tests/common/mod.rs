@@ -1,8 +1,9 @@
-//! A test node with one image. The image has two layers: busybox (Debian's `busybox-static`), and the user files.
+//! A test node with one image. The image has two layers: busybox (Debian's `busybox-static`), and one with
+//! `/etc/passwd` and `/etc/group`.
 //!
 //! These tests need root: without it they fail.
 
-#![allow(dead_code, reason = "each file of tests needs some of it")]
+#![allow(dead_code, reason = "each test file uses only a part of this module")]
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -31,6 +32,7 @@ pub struct Node {
     pub directory: TempDir,
 }
 
+/// Creates the image's layers in `directory`. Returns their paths, lowest first.
 fn make_image(directory: &Path) -> Vec<PathBuf> {
     let (lower, upper) = (directory.join("low"), directory.join("high"));
     for path in ["bin", "etc", "tmp", "proc", "home/ann"] {
@@ -64,15 +66,15 @@ impl Node {
     }
 
     pub fn with_runtime(runtime: Option<&str>) -> Self {
-        Self::at(tempfile::tempdir().unwrap(), runtime)
+        Self::in_directory(tempfile::tempdir().unwrap(), runtime)
     }
 
-    /// For tests with thousands of directories, which a disk removes slowly.
+    /// A node whose files are in `/dev/shm`, for tests with thousands of directories. On a disk, removing them is slow.
     pub fn in_memory() -> Self {
-        Self::at(tempfile::tempdir_in("/dev/shm").unwrap(), None)
+        Self::in_directory(tempfile::tempdir_in("/dev/shm").unwrap(), None)
     }
 
-    fn at(directory: TempDir, runtime: Option<&str>) -> Self {
+    fn in_directory(directory: TempDir, runtime: Option<&str>) -> Self {
         assert!(rustix::process::getuid().is_root(), "these tests need root");
         let layers = make_image(directory.path());
         let name = directory
@@ -121,7 +123,7 @@ impl Node {
         while self.log_text(id) != text {
             assert!(
                 start.elapsed() < TIMEOUT,
-                "{id} said {:?}",
+                "{id} printed {:?}",
                 self.log_text(id)
             );
             std::thread::sleep(Duration::from_millis(5));
@@ -149,7 +151,7 @@ impl Node {
         std::io::read_to_string(fs::File::from(exec.stdout.take().unwrap())).unwrap()
     }
 
-    /// Imports the same files into the Docker engine as an image.
+    /// Imports the busybox layer into the Docker engine as an image.
     pub fn import_to_docker(&self, image: &str) {
         let mut tar = Command::new("tar")
             .arg("-C")
@@ -169,7 +171,7 @@ impl Node {
         tar.wait().unwrap();
     }
 
-    /// The container's log, without times.
+    /// The text of the container's log, without the time, stream and tag that start each line.
     pub fn log_text(&self, id: &str) -> String {
         let log = fs::read_to_string(self.containers().log(id).unwrap()).unwrap();
         let text = |line: &str| line.splitn(4, ' ').nth(3).unwrap().to_owned() + "\n";
@@ -187,7 +189,7 @@ impl Drop for Node {
     }
 }
 
-/// A container that runs this in a shell.
+/// Describes a container that runs `script` in a shell.
 pub fn shell(script: &str) -> ContainerDescription {
     ContainerDescription {
         command: ["/bin/sh", "-c", script].map(str::to_owned).to_vec(),

@@ -11,11 +11,11 @@ use crate::env::cloud::scale_set::ScaleSet;
 use crate::env::cloud::{CloudError, Machine, POOL_TAG, Started};
 
 /// The name and version of the Auto Scaling API.
-const SCALING: (&str, &str) = ("autoscaling", "2011-01-01");
+const SCALING_API: (&str, &str) = ("autoscaling", "2011-01-01");
 /// How many of a scale set's last activities are read.
 const ACTIVITIES_MAX: &str = "20";
 /// Parts of the messages with which Auto Scaling reports a lack of capacity.
-const NO_CAPACITY: [&str; 5] = [
+const NO_CAPACITY_MESSAGES: [&str; 5] = [
     "InsufficientInstanceCapacity",
     "InsufficientHostCapacity",
     "UnfulfillableCapacity",
@@ -32,7 +32,7 @@ struct Members<T> {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DescribedGroups {
+struct GroupsResponse {
     describe_auto_scaling_groups_result: GroupPage,
 }
 
@@ -62,7 +62,7 @@ struct GroupTag {
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct DescribedActivities {
+struct ActivitiesResponse {
     describe_scaling_activities_result: ActivityPage,
 }
 
@@ -72,7 +72,7 @@ struct ActivityPage {
     activities: Members<Activity>,
 }
 
-/// An attempt to make or delete a machine.
+/// A scale set's attempt to create or delete a machine.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Activity {
@@ -86,21 +86,21 @@ struct Activity {
 
 impl Aws {
     /// The scale sets that match a query.
-    async fn groups(&self, query: &[(&str, &str)]) -> Result<Vec<Group>, CloudError> {
+    async fn describe_groups(&self, query: &[(&str, &str)]) -> Result<Vec<Group>, CloudError> {
         let mut groups = Vec::new();
         let mut next: Option<String> = None;
         for _ in 0..PAGES_MAX {
             let token = next.take();
-            let page = token.as_deref().map(|token| ("NextToken", token));
-            let query: Vec<_> = query.iter().copied().chain(page).collect();
+            let page_parameter = token.as_deref().map(|token| ("NextToken", token));
+            let query: Vec<_> = query.iter().copied().chain(page_parameter).collect();
             let answer = self
-                .call_api(SCALING, "DescribeAutoScalingGroups", &query)
+                .call_api(SCALING_API, "DescribeAutoScalingGroups", &query)
                 .await?;
             if answer.status == StatusCode::FORBIDDEN {
-                break; // the role may only manage single machines
+                break; // not an error: the role may be limited to machines outside scale sets
             }
-            let described: DescribedGroups = parse_xml(&answer.ok_or_error()?.body)?;
-            let page = described.describe_auto_scaling_groups_result;
+            let response: GroupsResponse = parse_xml(&answer.ok_or_error()?.body)?;
+            let page = response.describe_auto_scaling_groups_result;
             groups.extend(page.auto_scaling_groups.member);
             next = page.next_token.filter(|token| !token.is_empty());
             if next.is_none() {
@@ -120,18 +120,18 @@ impl Aws {
             ("Filters.member.1.Name", "tag-key"),
             ("Filters.member.1.Values.member.1", POOL_TAG),
         ];
-        let sets = self.groups(&filter).await?.into_iter().filter_map(|group| {
+        let sets = self.describe_groups(&filter).await?.into_iter().filter_map(|group| {
             let tag = group.tags.member.iter().find(|tag| tag.key == POOL_TAG)?;
             let name = &group.auto_scaling_group_name;
             let members = machines
                 .iter()
                 .filter(|machine| machine.set.as_ref() == Some(name));
-            let size = members.clone().next().map(|machine| machine.size.clone());
+            let machine_type = members.clone().next().map(|machine| machine.size.clone());
             Some(ScaleSet {
                 id: name.clone(),
                 name: name.clone(),
                 pool: tag.value.clone(),
-                size: size.unwrap_or_default(),
+                size: machine_type.unwrap_or_default(),
                 current: members.count(),
                 desired: group.desired_capacity,
                 max: group.max_size,
@@ -145,13 +145,13 @@ impl Aws {
         let _guard = self.resize_lock.lock().await;
         let name = ("AutoScalingGroupName", set);
         let groups = self
-            .groups(&[("AutoScalingGroupNames.member.1", set)])
+            .describe_groups(&[("AutoScalingGroupNames.member.1", set)])
             .await?;
         let group = groups.first();
         let group = group.ok_or_else(|| CloudError(format!("scale set {set} does not exist")))?;
         let capacity = (group.desired_capacity + 1).to_string();
         let query = [name, ("DesiredCapacity", &capacity)];
-        let answer = self.call_api(SCALING, "SetDesiredCapacity", &query).await?;
+        let answer = self.call_api(SCALING_API, "SetDesiredCapacity", &query).await?;
         answer.ok_or_error().map(|_| Started::Yes)
     }
 
@@ -162,7 +162,7 @@ impl Aws {
             ("MaxRecords", ACTIVITIES_MAX),
         ];
         let answer = self
-            .call_api(SCALING, "DescribeScalingActivities", &query)
+            .call_api(SCALING_API, "DescribeScalingActivities", &query)
             .await?;
         if answer.status == StatusCode::FORBIDDEN {
             // Older roles lack this permission. The machine is still created, but the reason for a delay is unknown.
@@ -171,20 +171,20 @@ impl Aws {
             );
             return Ok(Started::Yes);
         }
-        let described: DescribedActivities = parse_xml(&answer.ok_or_error()?.body)?;
-        let activities = described.describe_scaling_activities_result.activities;
+        let response: ActivitiesResponse = parse_xml(&answer.ok_or_error()?.body)?;
+        let activities = response.describe_scaling_activities_result.activities;
         let attempts = activities.member.into_iter();
         let attempts = attempts.filter(|activity| activity.description.starts_with("Launching"));
-        let last = attempts.max_by_key(|activity| activity.start_time);
-        let failed =
-            last.filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
-        let why = failed.map(|failed| failed.status_message);
-        Ok(match why.filter(|why| !why.is_empty()) {
+        let last_attempt = attempts.max_by_key(|activity| activity.start_time);
+        let failed_attempt =
+            last_attempt.filter(|activity| matches!(&*activity.status_code, "Failed" | "Cancelled"));
+        let reason = failed_attempt.map(|failed_attempt| failed_attempt.status_message);
+        Ok(match reason.filter(|reason| !reason.is_empty()) {
             None => Started::Yes,
-            Some(why) if NO_CAPACITY.iter().any(|part| why.contains(part)) => {
-                Started::NoCapacity(why)
+            Some(reason) if NO_CAPACITY_MESSAGES.iter().any(|part| reason.contains(part)) => {
+                Started::NoCapacity(reason)
             }
-            Some(why) => Started::Failed(why),
+            Some(reason) => Started::Failed(reason),
         })
     }
 
@@ -195,7 +195,7 @@ impl Aws {
             ("ShouldDecrementDesiredCapacity", "true"),
         ];
         let action = "TerminateInstanceInAutoScalingGroup";
-        let answer = self.call_api(SCALING, action, &query).await?;
+        let answer = self.call_api(SCALING_API, action, &query).await?;
         answer.ok_or_error().map(drop)
     }
 }

@@ -10,6 +10,7 @@ use super::*;
 use crate::env::clock::SystemClock;
 use crate::env::cloud::{Web, aws, azure, gcp};
 
+/// Answers the requests for registry tokens. Passes all other requests to the fake clouds, as the machine `n1`.
 fn answer(request: &Request<Bytes>) -> Response<Bytes> {
     let header = |name: &str| request.headers()[name].to_str().unwrap();
     let content = match &*request.uri().to_string() {
@@ -20,6 +21,7 @@ fn answer(request: &Request<Bytes>) -> Response<Bytes> {
                 "the header must be signed"
             );
             assert_eq!(header("content-type"), "application/x-amz-json-1.1");
+            // The token is `AWS:ecr` in base64.
             json!({"authorizationData": [{"authorizationToken": "QVdTOmVjcg=="}]})
         }
         "https://shop.azurecr.io/oauth2/exchange" => {
@@ -44,6 +46,7 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
     let aws = aws::Aws::connect(web.clone(), aws::Urls::default(), clock.clone()).await;
     let azure = azure::Azure::connect(web.clone(), azure::Urls::default(), clock).await;
     let gcp = gcp::Gcp::connect(web, gcp::Urls::default()).await;
+    // Each case is (cloud, host of its registry, expected password).
     let cases: [(&dyn Cloud, _, _); 3] = [
         (&aws.unwrap(), "1.dkr.ecr.ap-south-1.amazonaws.com", "ecr"),
         (&azure.unwrap(), "shop.azurecr.io", "acr"),
@@ -59,7 +62,7 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
             Ok(None),
             "the pod's own password should take precedence"
         );
-        for other in [
+        for foreign_image in [
             &format!("{host}.example/app"),
             "nginx",
             "notgcr.io/app",
@@ -67,7 +70,7 @@ async fn each_cloud_gives_a_login_to_its_own_registry_and_to_no_other() {
             "1.dkr.ecr.s3-eu-west-1.amazonaws.com/app",
             "1.dkr.ecr.eu-west-1.elb.amazonaws.com/app",
         ] {
-            assert_eq!(pull_secret(cloud, other, &[]).await, Ok(None), "{other}");
+            assert_eq!(pull_secret(cloud, foreign_image, &[]).await, Ok(None), "{foreign_image}");
         }
     }
 }
