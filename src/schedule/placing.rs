@@ -21,6 +21,7 @@ use super::preemption::{Budgets, Preemptor};
 use super::reason::Reason;
 use super::storage::VolumeNeeds;
 use super::topology_map::TopologyMaps;
+use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use crate::resource::{Cache, ObjectKey};
 
 /// The maximum number of reasons in the message about an unschedulable pod. The most frequent reasons are kept. Without
@@ -85,6 +86,8 @@ pub(super) fn place<'a>(
         Ok(needs) => needs,
         Err(why) => {
             let nodes = cluster.nodes.len();
+            // A client can write a long message into a claim's status, and each waiting pod gets a copy.
+            let why = without_middle(why, CAUSE_BYTES_MAX);
             let why = format!("0/{nodes} nodes are available: {why}.");
             let failures = keys().map(|key| (key, why.clone()));
             return plan.unschedulable.extend(failures);

@@ -134,3 +134,16 @@ fn awaited_claims_forget_pods_that_wait_no_longer() {
     awaited.set(&key, None);
     assert!(awaited.claims.is_empty() && awaited.pods.is_empty());
 }
+
+#[test]
+fn a_long_message_of_a_claim_is_shortened_for_its_pods() {
+    let condition =
+        json!({"type": BOUND_CONDITION, "status": "False", "message": "é".repeat(100_000)});
+    let mut objects = nodes();
+    objects.extend([
+        claim(json!({"status": {"conditions": [condition]}})),
+        pod("p"),
+    ]);
+    let plan = place(&cache(&objects));
+    assert!(plan.unschedulable[0].1.len() < 2_000);
+}
