@@ -4,22 +4,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 
 use super::affinity;
 use super::cluster::Cluster;
 use super::neighbours::TRAITS_PER_CHECK;
 use crate::resource::ObjectKey;
+use crate::resource::cache::storage::claims_of;
 
 /// Checking this many requirements on a node's taints and labels takes as long as the rest of a node check.
 const REQUIREMENTS_PER_CHECK: usize = 4;
+/// The estimate for a plan whose work is unknown, in node checks. It is so high that the plan runs on another thread.
+const UNKNOWN_CHECKS: usize = 1_000_000;
 
 /// An upper bound for the work of planning these pods. The unit is a node check: the work of checking whether a simple
 /// pod fits on one node.
 pub fn estimate_checks(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> usize {
+    if reads_other_objects(cluster, pending) {
+        return UNKNOWN_CHECKS;
+    }
     let node_count = cluster.nodes.len();
     let pods = pending.iter();
     pods.map(|(_, pod)| node_count * check_cost(pod) + selector_cost(cluster, pod))
         .sum()
+}
+
+/// Whether the plan may read objects whose size the estimate does not know: claims and their volumes, nominated pods,
+/// the affinity terms of bound pods, or the disruption budgets of a preemption.
+fn reads_other_objects(cluster: &Cluster, pending: &[(ObjectKey, Arc<Pod>)]) -> bool {
+    pending
+        .iter()
+        .any(|(_, pod)| claims_of(pod).next().is_some())
+        || cluster.nominated().next().is_some()
+        || cluster.pod_index.has_terms()
+        || cluster
+            .storage
+            .list::<PodDisruptionBudget>()
+            .next()
+            .is_some()
 }
 
 /// The cost of checking whether this pod fits on one node. A simple pod costs 1.
@@ -92,4 +114,40 @@ pub(super) fn requirement_count(pod: &Pod) -> usize {
         1 + requests.map_or(0, BTreeMap::len) + ports.map_or(0, Vec::len)
     });
     node_requirement_count(spec) + pod_rule_count(spec) + per_container.sum::<usize>()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::super::tests::{cache, node, pod};
+    use super::*;
+
+    #[test]
+    fn the_work_is_unknown_if_a_plan_reads_other_objects() {
+        let estimate = |other: Option<(&'static str, Value)>, spec: Value| {
+            let mut objects = vec![node("n1", "4", "4Gi")];
+            objects.extend(other);
+            let cache = cache(&objects);
+            estimate_checks(&Cluster::of(&cache).with_storage(&cache), &[pod("p", spec)])
+        };
+        assert_eq!(estimate(None, json!({})), 1);
+        let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": "data"}});
+        assert_eq!(estimate(None, json!({"volumes": [volume]})), UNKNOWN_CHECKS);
+        let meta = json!({"name": "other", "namespace": "default"});
+        let apart =
+            json!({"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "a"}]});
+        let spec =
+            json!({"containers": [], "nodeName": "n1", "affinity": {"podAntiAffinity": apart}});
+        for other in [
+            ("pods", json!({"metadata": meta, "spec": spec})),
+            (
+                "pods",
+                json!({"metadata": meta, "status": {"nominatedNodeName": "n1"}}),
+            ),
+            ("poddisruptionbudgets.policy", json!({"metadata": meta})),
+        ] {
+            assert_eq!(estimate(Some(other), json!({})), UNKNOWN_CHECKS);
+        }
+    }
 }
