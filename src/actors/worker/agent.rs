@@ -28,6 +28,7 @@ use crate::env::machine::Machine;
 use crate::env::probe::{NetworkProber, Prober};
 use crate::env::runtime::{ContainerRuntime, ListError};
 use crate::env::tcp::Tcp;
+use crate::env::turns::Turns;
 use crate::env::workers::Workers;
 
 /// The pause before a step that continues the work of the previous step. Other tasks on the thread run during the
@@ -131,6 +132,8 @@ pub struct NodeAgent {
     machine: Option<Rc<dyn Machine>>,
     queue: FairQueue,
     slow_queue: VecDeque<QueuedOperation>,
+    /// Hundreds of pulls may begin together, and each parses its pull secrets. So other tasks get turns between them.
+    pull_turns: Turns,
     running: usize,
     slow_running: usize,
     is_listing: bool,
@@ -160,6 +163,7 @@ impl NodeAgent {
     ) -> Self {
         Self {
             agent: Agent::new(node),
+            pull_turns: Turns::new(Rc::clone(&clock)),
             runtime,
             prober: Rc::new(NetworkProber::new(Rc::new(Tcp))),
             cloud: Rc::new(NoCloud),
@@ -458,12 +462,19 @@ impl NodeAgent {
         // The operation may have waited in the queue for minutes, so check again that it is still allowed.
         let now = self.clock.since_boot();
         let may_begin = self.agent.may_begin(&uid, &operation, now);
+        let is_pull = matches!(operation, Operation::EnsureImage { .. });
+        let turn = is_pull.then(|| self.pull_turns.enter());
         let work = async move {
             let name = operation.name();
             let mut lane = lane;
             let outcome = if may_begin {
-                let mut running_operation =
-                    std::pin::pin!(perform_with_timeout(runtime, prober, cloud, operation));
+                let performing = Box::pin(perform_with_timeout(runtime, prober, cloud, operation));
+                let mut running_operation = std::pin::pin!(async move {
+                    match turn {
+                        Some(turn) => turn.take(performing).await,
+                        None => performing.await,
+                    }
+                });
                 if let Ok(outcome) =
                     tokio::time::timeout(OVERDUE_TIMEOUT, &mut running_operation).await
                 {

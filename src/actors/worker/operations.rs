@@ -15,6 +15,9 @@ use crate::env::runtime::{ContainerRuntime, ListError, PullError, StartError};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit of a pull, long enough for large images over slow connections.
 const PULL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// The maximum total size of a pod's pull secrets, in bytes. Each pull copies and parses them on the node's thread. A
+/// login at a cloud's registry has a few KB.
+const PULL_SECRETS_BYTES_MAX: usize = 128 << 10;
 /// Time limit of a postStart hook. Kubernetes has no limit: the container is not ready until the hook has finished.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// The minimum grace period that is left after a preStop hook (the kubelet's `minimumGracePeriodInSeconds`).
@@ -170,13 +173,12 @@ async fn ensure_image(
         let message = format!("Container image {image:?} is not present with pull policy of Never");
         return failed(Failure::NeverPull, &message);
     }
-    // Each of the two types of pull secret has one of these keys. Secrets of other types have neither key.
-    let content = |secret: &Arc<Data>| {
-        let keys = [".dockerconfigjson", ".dockercfg"].into_iter();
-        let mut found = keys.filter_map(|key| secret.get(key));
-        found.next().map(|pair| pair.value.to_vec())
+    let Some(mut secrets) = pull_secret_contents(secrets) else {
+        let message = format!(
+            "imagePullSecrets: all Secrets together may have at most {PULL_SECRETS_BYTES_MAX} bytes"
+        );
+        return failed(Failure::Pull, &message);
     };
-    let mut secrets: Vec<_> = secrets.iter().filter_map(content).collect();
     let mut hint = String::new();
     match registries::pull_secret(cloud, image, &secrets).await {
         Ok(secret) => secrets.extend(secret),
@@ -189,5 +191,37 @@ async fn ensure_image(
         Err(error @ (PullError::NotFound(_) | PullError::Unavailable(_))) => {
             failed(Failure::Pull, &format!("{error}{hint}"))
         }
+    }
+}
+
+/// Copies the logins out of a pod's pull secrets. Returns `None` if they exceed [`PULL_SECRETS_BYTES_MAX`].
+fn pull_secret_contents(secrets: &[Arc<Data>]) -> Option<Vec<Vec<u8>>> {
+    // Each of the two types of pull secret has one of these keys. Secrets of other types have neither key.
+    let pairs = secrets.iter().filter_map(|secret| {
+        secret
+            .get(".dockerconfigjson")
+            .or_else(|| secret.get(".dockercfg"))
+    });
+    let bytes: usize = pairs.clone().map(|pair| pair.value.len()).sum();
+    (bytes <= PULL_SECRETS_BYTES_MAX).then(|| pairs.map(|pair| pair.value.to_vec()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::ByteString;
+    use k8s_openapi::api::core::v1::Secret;
+
+    use super::*;
+
+    #[test]
+    fn the_size_of_all_pull_secrets_has_a_limit() {
+        let content = ByteString(vec![b' '; PULL_SECRETS_BYTES_MAX / 2]);
+        let secret = Arc::new(Data::from(Secret {
+            data: Some([(".dockercfg".to_owned(), content)].into()),
+            ..Secret::default()
+        }));
+        let secrets = vec![secret; 3];
+        assert_eq!(pull_secret_contents(&secrets[..2]).unwrap().len(), 2);
+        assert!(pull_secret_contents(&secrets).is_none());
     }
 }

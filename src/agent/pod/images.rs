@@ -1,6 +1,7 @@
 //! Gets the images that a container needs before it starts: the image that it runs, and the images that it mounts as
 //! volumes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,10 +84,13 @@ fn required_images(assignment: &Assignment, container: &Container) -> Vec<(Strin
     images
 }
 
-/// The Secrets in `imagePullSecrets`. Like the kubelet, this skips a missing Secret, because the image may be public.
+/// The Secrets in `imagePullSecrets`, each only once. Like the kubelet, this skips a missing Secret, because the image
+/// may be public.
 fn pull_secrets(assignment: &Assignment) -> Vec<Arc<Data>> {
     let spec = assignment.pod.spec.iter();
     let references = spec.flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+    let mut seen = BTreeSet::new();
+    let references = references.filter(|secret| seen.insert(secret.name.clone()));
     let found = references.filter_map(|secret| assignment.secrets.get(&secret.name));
     found.cloned().collect()
 }
