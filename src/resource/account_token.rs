@@ -71,6 +71,12 @@ struct ObjectRef {
     uid: String,
 }
 
+/// An object of which only the name and the UID are decoded. The rest may be large.
+#[derive(Deserialize)]
+struct Identified {
+    metadata: ObjectRef,
+}
+
 /// A request for a token.
 #[derive(Clone, Debug, Default)]
 pub struct TokenParams {
@@ -360,9 +366,10 @@ impl PodTokens {
         entropy: &mut dyn RngCore,
     ) -> Option<Vec<(String, Claims)>> {
         let mut bound = self.bound.clone();
-        let account = &bound.serviceaccount.name;
-        bound.serviceaccount =
-            object_ref(&find(view, "serviceaccounts", &bound.namespace, account)?);
+        let kind = registry::find("", "v1", "serviceaccounts")?;
+        let key = kind.key(Some(&bound.namespace), &bound.serviceaccount.name);
+        let account: Identified = serde_json::from_slice(&view.get(&key)?.value).ok()?;
+        bound.serviceaccount = account.metadata;
         let tokens = self.tokens.iter().map(|(audience, seconds)| {
             let key = token_key(audience.as_deref(), Some(*seconds));
             let audiences = audience.iter().cloned().collect();

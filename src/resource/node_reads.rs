@@ -1,6 +1,7 @@
 //! The data that a pod needs from cluster-scoped objects: the certificates of ClusterTrustBundles, and the handler of
 //! its RuntimeClass. Each node reads these objects from its own copy of the cluster state.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
@@ -17,6 +18,10 @@ use crate::store::{Revision, View};
 
 /// The key of the RuntimeClass handler in the result of [`NodeObjects::find`].
 pub const HANDLER: &str = "/handler";
+
+/// The maximum total size of the bundles that one pod selects, in bytes. A bundle counts once for each different source
+/// that selects it. The node keeps a copy for each pod. The bundle of all public authorities has about 220 KB.
+const SELECTED_BYTES_MAX: usize = 1 << 20;
 
 /// The cluster-scoped objects that one pod refers to.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -46,6 +51,11 @@ impl NodeReads {
         let bundle = |source: &VolumeProjection| source.cluster_trust_bundle.clone();
         let bundles: Vec<_> = projected.flatten().filter_map(bundle).collect();
         (class.is_some() || !bundles.is_empty()).then_some(Self { class, bundles })
+    }
+
+    /// The number of volume sources for which bundles are searched.
+    pub fn source_count(&self) -> usize {
+        self.bundles.len()
     }
 }
 
@@ -89,6 +99,7 @@ impl NodeObjects {
     }
 
     /// The data for a pod, under the keys [`HANDLER`] and [`bundle_key`]. Objects that do not exist have no entry.
+    /// A source also has no entry if its bundles exceed the size limit for one pod.
     pub fn find(&self, reads: &NodeReads) -> BTreeMap<String, ByteString> {
         let class = reads.class.as_ref().and_then(|name| {
             let mut classes = self.classes.iter();
@@ -96,15 +107,25 @@ impl NodeObjects {
             let handler = class["handler"].as_str()?.as_bytes().to_vec();
             Some((HANDLER.to_owned(), ByteString(handler)))
         });
-        let bundles = reads.bundles.iter().filter_map(|source| {
-            let pem = self.trusted_pem(source)?;
-            Some((bundle_key(source), ByteString(pem.into_bytes())))
-        });
-        class.into_iter().chain(bundles).collect()
+        let mut found: BTreeMap<_, _> = class.into_iter().collect();
+        let mut bytes_left = SELECTED_BYTES_MAX;
+        for source in &reads.bundles {
+            if let Entry::Vacant(entry) = found.entry(bundle_key(source))
+                && let Some(pem) = self.trusted_pem(source, &mut bytes_left)
+            {
+                entry.insert(ByteString(pem.into_bytes()));
+            }
+        }
+        found
     }
 
-    /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle matches.
-    fn trusted_pem(&self, source: &ClusterTrustBundleProjection) -> Option<String> {
+    /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle matches,
+    /// or if the bundles have more than `bytes_left` bytes. Subtracts their size from `bytes_left`.
+    fn trusted_pem(
+        &self,
+        source: &ClusterTrustBundleProjection,
+        bytes_left: &mut usize,
+    ) -> Option<String> {
         let labels = source.label_selector.as_ref().map(Labels::of);
         // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
         let labels = labels.transpose().ok()?;
@@ -121,7 +142,10 @@ impl NodeObjects {
         let mut selected = self.bundles.iter().filter(is_selected).peekable();
         selected.peek()?;
         let texts = selected.filter_map(|bundle| bundle["spec"]["trustBundle"].as_str());
+        let texts: Vec<&str> = texts.collect();
+        *bytes_left = bytes_left.checked_sub(texts.iter().copied().map(str::len).sum())?;
         let certificates: BTreeSet<Vec<u8>> = texts
+            .into_iter()
             .filter_map(|text| pem_blocks(text, "CERTIFICATE").ok())
             .flatten()
             .collect();
@@ -178,7 +202,8 @@ mod tests {
             let mut source = source;
             source["path"] = json!("p");
             let source = serde_json::from_value(source).unwrap();
-            let text = objects.trusted_pem(&source)?;
+            let mut bytes_left = SELECTED_BYTES_MAX;
+            let text = objects.trusted_pem(&source, &mut bytes_left)?;
             let lines = text.lines().filter(|line| !line.starts_with('-'));
             Some(lines.collect::<String>())
         };
@@ -195,5 +220,19 @@ mod tests {
             None
         );
         assert_eq!(select(by_signer(Value::Null)), None);
+    }
+
+    #[test]
+    fn the_bundles_of_one_pod_have_a_size_limit() {
+        let content = "AAAA".repeat(SELECTED_BYTES_MAX / 10);
+        let bundles = ["a", "b", "c"].map(|name| bundle(name, "", "live", &content));
+        let objects = NodeObjects::new(bundles.into(), Vec::new());
+        let source =
+            |name: &str| serde_json::from_value(json!({"name": name, "path": "p"})).unwrap();
+        let reads = NodeReads {
+            class: None,
+            bundles: ["a", "a", "b", "c"].map(source).into(),
+        };
+        assert_eq!(objects.find(&reads).len(), 2);
     }
 }

@@ -31,6 +31,11 @@ const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
 /// The maximum total size of the FlowSchemas, and also of the priority levels, in bytes. After each change, all these
 /// objects are read again on Raft's thread.
 const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
+/// The maximum number of ClusterTrustBundles, and also of RuntimeClasses. A node searches them for each of its pods.
+const NODE_OBJECTS_MAX: usize = 500;
+/// The maximum total size of the ClusterTrustBundles, and also of the RuntimeClasses, in bytes. After each change, every
+/// node reads all these objects again on Raft's thread.
+const NODE_OBJECTS_BYTES_MAX: usize = 2 << 20;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
@@ -40,6 +45,7 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         "FlowSchema" | "PriorityLevelConfiguration" => {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
         }
+        "ClusterTrustBundle" | "RuntimeClass" => Some((NODE_OBJECTS_MAX, NODE_OBJECTS_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }

@@ -21,6 +21,9 @@ const VOLUMES_MAX: usize = 256;
 const MOUNTS_MAX: usize = 256;
 /// The maximum number of host ports of a pod. The container engine runs up to two processes for each host port.
 const HOST_PORTS_MAX: usize = 256;
+/// The maximum number of `serviceAccountToken` sources in a pod's volumes. The node signs all tokens of a pod in one
+/// step. Published manifests have up to a handful.
+const TOKENS_MAX: usize = 64;
 
 /// The maximum number of different resource names (such as `nvidia.com/gpu`) in all containers of a pod. For every
 /// node, the scheduler records a separate reason for each resource that the node lacks.
@@ -78,6 +81,7 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             }
         }
     }
+    check_tokens(spec, path, causes);
     for (max, list) in [(VOLUMES_MAX, "volumes"), (TOLERATIONS_MAX, "tolerations")] {
         check_length(max, &spec[list], &format!("{path}.{list}"), causes);
     }
@@ -95,6 +99,16 @@ pub(super) fn check(spec: &Value, path: &str, causes: &mut Causes) {
             causes.invalid(path, &json!(values), &detail);
         }
     }
+}
+
+fn check_tokens(spec: &Value, path: &str, causes: &mut Causes) {
+    let volumes = spec["volumes"].as_array().into_iter().flatten();
+    let sources = volumes.filter_map(|volume| volume["projected"]["sources"].as_array());
+    let tokens = sources
+        .flatten()
+        .filter(|source| !source["serviceAccountToken"].is_null());
+    let path = format!("{path}.volumes[*].projected.sources[*].serviceAccountToken");
+    check_count(TOKENS_MAX, tokens.count(), &path, causes);
 }
 
 fn check_length(items_max: usize, list: &Value, path: &str, causes: &mut Causes) {
@@ -167,5 +181,13 @@ mod tests {
             errors
                 .starts_with("spec.containers[0].ports[256].hostPort: Invalid value: 1: a pod may")
         );
+    }
+
+    #[test]
+    fn the_tokens_of_all_volumes_have_a_limit() {
+        let volume = json!({"projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
+        let errors = |count: usize| errors_of(&json!({"volumes": vec![&volume; count]}));
+        assert_eq!(errors(TOKENS_MAX), "");
+        assert!(errors(TOKENS_MAX + 1).contains(".serviceAccountToken: "));
     }
 }

@@ -41,6 +41,14 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before requesting tokens again, if the leader signed them with a cluster secret that is being replaced.
 const RETRY_DELAY_SECONDS: i64 = 60;
 
+/// How much work may be done for all pods between two checks. The other pods wait for the next check. The unit is one
+/// signed token, which takes about 0.3 ms.
+const WORK_PER_CHECK_MAX: usize = 256;
+/// The work of searching the ClusterTrustBundles for one volume source, in signed tokens.
+const WORK_PER_SOURCE: usize = 4;
+/// Copying this many bytes of certificates takes as long as signing one token.
+const BYTES_PER_TOKEN: usize = 16 << 10;
+
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -95,6 +103,8 @@ pub(super) struct Tokens {
     pub(super) issuer: Option<TokenIssuer>,
     pub(super) pods: BTreeMap<Uid, PodData>,
     objects: NodeObjects,
+    /// The work since the last check began (see [`WORK_PER_CHECK_MAX`]).
+    work: usize,
     /// The term of the leader that assigned these pods.
     pub(super) leader_term: LeaderTerm,
 }
@@ -132,10 +142,16 @@ impl Tokens {
                 continue;
             };
             let existing = self.pods.remove(uid).or_else(|| previous_pods.remove(uid));
+            if is_terminated(pod) {
+                // The pod starts no more containers. A node may have thousands of such pods.
+                desired
+                    .maps
+                    .extend(existing.map(|ended| (ended.data_key, None)));
+                continue;
+            }
             let existing =
                 existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
-            let has_ended = is_terminated(pod);
             let mut pod = existing.unwrap_or_else(|| PodData {
                 data_key: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
                 tokens,
@@ -150,11 +166,7 @@ impl Tokens {
                     .collect(),
                 merged_data: None,
             });
-            if has_ended {
-                // The leader would reject these certificate requests.
-                pod.certificates.clear();
-            }
-            pod.refresh(self.issuer.as_mut(), &self.objects, now);
+            pod.refresh(self.issuer.as_mut(), &self.objects, now, &mut self.work);
             desired
                 .maps
                 .push((pod.data_key.clone(), pod.merged_data.clone()));
@@ -185,9 +197,10 @@ impl Tokens {
         if self.pods.values().any(|pod| pod.reads.is_some()) {
             self.refresh_objects();
         }
+        self.work = 0;
         let mut maps = Vec::new();
         for pod in self.pods.values_mut() {
-            if pod.refresh(self.issuer.as_mut(), &self.objects, now) {
+            if pod.refresh(self.issuer.as_mut(), &self.objects, now, &mut self.work) {
                 maps.push((pod.data_key.clone(), pod.merged_data.clone()));
             }
         }
@@ -200,20 +213,28 @@ impl Tokens {
 }
 
 impl PodData {
-    /// Renews the pod's data if it is due. Returns false if nothing has changed.
+    /// Renews the pod's data if it is due, and adds the effort to `work`. Does nothing if `work` has reached its limit.
+    /// Returns false if nothing has changed.
     fn refresh(
         &mut self,
         issuer: Option<&mut TokenIssuer>,
         objects: &NodeObjects,
         now: Timestamp,
+        work: &mut usize,
     ) -> bool {
+        if *work >= WORK_PER_CHECK_MAX {
+            return false;
+        }
         let mut has_changed = false;
         if let Some(reads) = self
             .reads
             .as_ref()
             .filter(|_| self.cluster_objects.is_none())
         {
-            self.cluster_objects = Some(objects.find(reads));
+            let found = objects.find(reads);
+            let bytes: usize = found.values().map(|value| value.0.len()).sum();
+            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_TOKEN;
+            self.cluster_objects = Some(found);
             has_changed = true;
         }
         let secret = issuer
@@ -224,6 +245,7 @@ impl PodData {
             let Some((signed_tokens, due)) = self.sign(issuer, now) else {
                 return false;
             };
+            *work += signed_tokens.len();
             (self.signed_tokens, self.due, self.secret) = (signed_tokens, due, secret);
             has_changed = true;
         }
@@ -407,7 +429,10 @@ impl Handler<TokensAnswered> for NodeAgent {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::agent::DesiredPod;
 
     /// A token may have a lifetime of a year, but it becomes invalid as soon as the secret that signed it is removed.
     #[test]
@@ -426,5 +451,31 @@ mod tests {
         };
         let is_due = |secret: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&secret.to_owned()));
         assert!(!is_due("old") && is_due("new"));
+    }
+
+    #[test]
+    fn work_beyond_the_limit_waits_for_the_next_check_and_ended_pods_get_nothing() {
+        let source = json!({"clusterTrustBundle": {"name": "b", "path": "p"}});
+        let sources = vec![source; WORK_PER_CHECK_MAX / WORK_PER_SOURCE];
+        let spec = json!({"containers": [], "volumes": [{"name": "v", "projected": {"sources": sources}}]});
+        let pod = |(uid, phase): (&str, &str)| {
+            let pod = json!({"metadata": {"name": uid, "uid": uid}, "spec": spec, "status": {"phase": phase}});
+            DesiredPod::new(serde_json::from_value(pod).unwrap(), true)
+        };
+        let mut desired = Desired {
+            upsert: [("a", "Failed"), ("b", "Pending"), ("c", "Pending")]
+                .map(pod)
+                .into(),
+            ..Desired::default()
+        };
+        let has_data = |tokens: &Tokens| -> Vec<bool> {
+            let pods = tokens.pods.values();
+            pods.map(|pod| pod.merged_data.is_some()).collect()
+        };
+        let mut tokens = Tokens::default();
+        tokens.add_to(&mut desired, Timestamp::UNIX_EPOCH);
+        assert_eq!(has_data(&tokens), [true, false]);
+        assert!(tokens.renew(Timestamp::UNIX_EPOCH).is_some());
+        assert_eq!(has_data(&tokens), [true, true]);
     }
 }
