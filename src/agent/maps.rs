@@ -121,6 +121,11 @@ impl From<PersistentVolume> for Data {
 }
 
 impl Data {
+    /// The size of all values, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.values.len()
+    }
+
     /// Decodes the spec of the PersistentVolume from which this data was created.
     pub fn volume_spec(&self) -> Option<PersistentVolumeSpec> {
         serde_json::from_slice(self.get(VOLUME_SPEC)?.value).ok()

@@ -35,7 +35,16 @@ const MODE_DEFAULT: i32 = 0o644;
 pub fn volumes(context: &Context<'_>) -> (Result<Vec<Volume>, ConfigError>, usize) {
     let mut budget = FILES_BYTES_MAX;
     let rendered = render_all(context, &mut budget);
-    (rendered, FILES_BYTES_MAX - budget)
+    let all = context.spec().volumes.iter().flatten();
+    let decoded: usize = all.map(|volume| claim_bytes(context, volume)).sum();
+    (rendered, FILES_BYTES_MAX - budget + decoded)
+}
+
+/// The size of the PersistentVolume that is decoded to render a volume or its mount; 0 if the volume uses no claim.
+fn claim_bytes(context: &Context<'_>, volume: &PodVolume) -> usize {
+    let data =
+        claimed(context, volume).and_then(|claimed| context.assignment.claims.get(&claimed.claim));
+    data.map_or(0, |data| data.bytes())
 }
 
 fn render_all(context: &Context<'_>, budget: &mut usize) -> Result<Vec<Volume>, ConfigError> {
@@ -359,6 +368,7 @@ pub(super) fn mounts(
             .flatten()
             .find(|volume| volume.name == mount.name)
             .ok_or_else(|| ConfigError::Volume(mount.name.clone()))?;
+        budget.count_work(claim_bytes(context, volume));
         let claimed = claimed(context, volume);
         let source = match (&volume.host_path, &claimed, &volume.image) {
             (Some(path), ..) => host_path(path)?,

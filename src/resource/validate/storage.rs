@@ -33,10 +33,15 @@ const NON_SOURCE_FIELDS: [&str; 9] = [
     "volumeMode",
 ];
 
+/// The maximum size of a PersistentVolume's source, and also of its `mountOptions`, in bytes of JSON. A node decodes
+/// both for each mount. The source of a typical CSI volume has less than 2 KB.
+const MOUNT_FIELD_BYTES_MAX: usize = 16 << 10;
+
 /// `v1 PersistentVolume`.
 pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_access_modes(spec, "spec", causes);
+    check_mount_fields(spec, causes);
     if spec["capacity"]["storage"].is_null() {
         causes.required("spec.capacity", "");
     } else {
@@ -108,6 +113,15 @@ pub(crate) fn volume_update(new: &Value, current: &Value, causes: &mut Causes) {
     if !current["nodeAffinity"].is_null() && new["nodeAffinity"] != current["nodeAffinity"] {
         let detail = "field is immutable";
         causes.invalid("spec.nodeAffinity", &new["nodeAffinity"], detail);
+    }
+}
+
+/// Checks the size of the fields that nodes read to mount a volume.
+fn check_mount_fields(spec: &Value, causes: &mut Causes) {
+    for field in ["csi", "hostPath", "local", "mountOptions", "nfs"] {
+        if spec[field].to_string().len() > MOUNT_FIELD_BYTES_MAX {
+            causes.too_long(format!("spec.{field}"), MOUNT_FIELD_BYTES_MAX);
+        }
     }
 }
 
@@ -422,5 +436,13 @@ mod tests {
                 .contains("immutable after creation")
         );
         assert_eq!(messages(|causes| volume_update(&host, &host, causes)), "");
+    }
+
+    #[test]
+    fn the_source_of_a_volume_has_a_size_limit() {
+        let path = "/".repeat(MOUNT_FIELD_BYTES_MAX);
+        let object = spec(&json!({"capacity": {"storage": "1"}, "hostPath": {"path": path}}));
+        let errors = messages(|causes| volume(&object, causes));
+        assert!(errors.contains("spec.hostPath: Too long"), "{errors}");
     }
 }

@@ -7,13 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeSpec, Secret};
 
 use crate::actors::protocol::node_messages::WireMap;
 use crate::resource::cache::reads::Read;
 use crate::resource::cache::storage::{LOGIN, bound_volume, login_secret};
 use crate::resource::cache::{Cached, Partial};
 use crate::resource::{Cache, ObjectKey};
+
+/// The maximum size of a volume's login Secret, in bytes of JSON. A larger Secret counts as missing. Thousands of volumes
+/// may name one Secret, and it is decoded for each of them.
+const LOGIN_SECRET_BYTES_MAX: usize = 16 << 10;
 
 /// How many pods of each node read an object. Invariant: no count is 0, and no map is empty.
 #[derive(Debug, Default)]
@@ -79,11 +83,11 @@ impl SentObjects {
     ) -> Vec<WireMap> {
         let mut updates = Vec::new();
         for read in reads {
-            let found = object(cache, &read).filter(|_| readers.is_read_on(node, &read));
-            let (version, object) = found.unzip();
+            let version = version(cache, &read).filter(|_| readers.is_read_on(node, &read));
             if self.0.get(&read) == version.as_ref() {
                 continue;
             }
+            let object = version.as_ref().and_then(|_| object(cache, &read));
             match version {
                 Some(version) => drop(self.0.insert(read.clone(), version)),
                 None => drop(self.0.remove(&read)),
@@ -94,26 +98,56 @@ impl SentObjects {
     }
 }
 
-/// An object's version and its JSON, if it exists.
-fn object(cache: &Cache, read: &Read) -> Option<(String, Bytes)> {
+/// An object's version, if the object exists. This is read for each change of a pod, so it copies no object.
+fn version(cache: &Cache, read: &Read) -> Option<String> {
     match read {
-        Read::ConfigMap(key) => version_and_json::<ConfigMap>(cache, key),
-        Read::Secret(key) => version_and_json::<Secret>(cache, key),
+        Read::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.0),
+        Read::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.0),
         Read::Tokens(_) => None,
         Read::Claim(key) => {
             let volume = bound_volume(cache, key)?;
-            let mut version = volume.metadata.resource_version.clone().unwrap_or_default();
-            let mut volume = PersistentVolume::clone(volume);
-            if let Some(secret) = login_secret(&volume)
-                && let Some((secret_version, json)) = version_and_json::<Secret>(cache, &secret)
-            {
-                version = format!("{version} {secret_version}");
+            let version = volume.metadata.resource_version.clone().unwrap_or_default();
+            Some(match login(cache, volume) {
+                Some((secret_version, _)) => format!("{version} {secret_version}"),
+                None => version,
+            })
+        }
+    }
+}
+
+/// An object's JSON, if it exists. A volume has only the fields that a node needs to mount it.
+fn object(cache: &Cache, read: &Read) -> Option<Bytes> {
+    match read {
+        Read::ConfigMap(key) => Some(version_and_json::<ConfigMap>(cache, key)?.1),
+        Read::Secret(key) => Some(version_and_json::<Secret>(cache, key)?.1),
+        Read::Tokens(_) => None,
+        Read::Claim(key) => {
+            let stored = bound_volume(cache, key)?;
+            let spec = stored.spec.as_ref().map(|spec| PersistentVolumeSpec {
+                csi: spec.csi.clone(),
+                host_path: spec.host_path.clone(),
+                local: spec.local.clone(),
+                mount_options: spec.mount_options.clone(),
+                nfs: spec.nfs.clone(),
+                ..PersistentVolumeSpec::default()
+            });
+            let mut volume = PersistentVolume {
+                spec,
+                ..PersistentVolume::default()
+            };
+            if let Some((_, json)) = login(cache, stored) {
                 add_login(&mut volume, &json);
             }
             let json = serde_json::to_vec(&volume).expect("a volume serialises into memory");
-            Some((version, json.into()))
+            Some(json.into())
         }
     }
+}
+
+/// The version and the JSON of a volume's login Secret.
+fn login(cache: &Cache, volume: &PersistentVolume) -> Option<(String, Bytes)> {
+    let found = version_and_json::<Secret>(cache, &login_secret(volume)?);
+    found.filter(|(_, json)| json.len() <= LOGIN_SECRET_BYTES_MAX)
 }
 
 /// Copies the credentials from a volume's Secret into the volume's attributes. A node may only read the Secrets of its
@@ -225,8 +259,13 @@ mod tests {
         let bound = json!({"status": {"phase": "Bound"}});
         world.merge("persistentvolumeclaims/default/data", bound);
         let attributes = |world: &World| {
-            let (version, json) = object(&world.cache, &read).unwrap();
+            let version = version(&world.cache, &read).unwrap();
+            let json = object(&world.cache, &read).unwrap();
             let volume: serde_json::Value = serde_json::from_slice(&json).unwrap();
+            assert!(
+                volume["spec"]["capacity"].is_null(),
+                "a node should not get this field"
+            );
             (version, volume["spec"]["csi"]["volumeAttributes"].clone())
         };
         let (before, found) = attributes(&world);
@@ -246,5 +285,8 @@ mod tests {
         let (after, found) = attributes(&world);
         assert_eq!(found, json!({"source": "//s/a", "/login/username": "ann"}));
         assert_ne!(before, after);
+        let large = json!({"data": {"other": "AAAA".repeat(LOGIN_SECRET_BYTES_MAX)}});
+        world.patch("secrets/admins/login", large);
+        assert_eq!(attributes(&world).1, json!({"source": "//s/a"}));
     }
 }
