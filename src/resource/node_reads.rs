@@ -227,8 +227,9 @@ mod tests {
         let content = "AAAA".repeat(SELECTED_BYTES_MAX / 10);
         let bundles = ["a", "b", "c"].map(|name| bundle(name, "", "live", &content));
         let objects = NodeObjects::new(bundles.into(), Vec::new());
-        let source =
-            |name: &str| serde_json::from_value(json!({"name": name, "path": "p"})).unwrap();
+        let source = |name: &str| -> ClusterTrustBundleProjection {
+            serde_json::from_value(json!({"name": name, "path": "p"})).unwrap()
+        };
         let reads = NodeReads {
             class: None,
             bundles: ["a", "a", "b", "c"].map(source).into(),
