@@ -61,3 +61,10 @@ pub const IMAGE_BYTES_MAX: usize = 600;
 
 /// The bytes that each container's message may always use, even if many containers share [`MESSAGES_BYTES_MAX`].
 pub const MESSAGE_BYTES_MIN: usize = 256;
+
+/// How many containers a node accepts for each pod of `--max-pods`. One pod may have more, if other pods have fewer. Each
+/// step of the agent builds the status of all containers, and each container takes about 10 KB of memory.
+pub const CONTAINERS_PER_POD: u64 = 32;
+
+/// How many containers a node accepts even with a low `--max-pods`. The largest valid pod fits.
+pub const NODE_CONTAINERS_MIN: u64 = 1_024;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
+use super::bounds::{CONTAINERS_PER_POD, NODE_CONTAINERS_MIN};
 use super::links::ServiceLinks;
 use super::maps::Maps;
 use super::operation::{Action, Desired, Input, LeaderTerm, Leased, Operation, Refusal, Report};
@@ -304,7 +305,8 @@ impl Agent {
             let machine = self.pods.entry(pod.uid.clone());
             let unique = pod.unique;
             let machine = machine.or_insert_with(|| PodMachine::new(pod, wall));
-            if machine.desired.is_none() && !has_started(&wanted.pod) {
+            // Only a full set has pods that an earlier agent started. In other messages, a client wrote that status.
+            if machine.desired.is_none() && !(desired.full && has_started(&wanted.pod)) {
                 new_uids.push(machine.pod.uid.clone());
             }
             machine.claim(unique, wanted.fresh, now);
@@ -322,18 +324,35 @@ impl Agent {
         self.reject_excess_pods(&new_uids);
     }
 
-    /// Rejects the newest pods if the node has more than its limit. The scheduler respects that limit, but a user may
-    /// write `nodeName` into a pod directly.
+    /// Rejects the newest pods if the node has more pods or containers than its limits allow. The scheduler respects the
+    /// limit of pods, but a user may write `nodeName` into a pod directly.
     fn reject_excess_pods(&mut self, new_uids: &[Uid]) {
         let pods_max = self.node.pods_max;
-        let active_count = self.pods.values().filter(|pod| pod.is_active()).count() as u64;
-        let mut excess = active_count.saturating_sub(pods_max);
+        let containers_max = pods_max
+            .saturating_mul(CONTAINERS_PER_POD)
+            .max(NODE_CONTAINERS_MIN);
+        let active = self.pods.values().filter(|pod| pod.is_active());
+        let mut pods = active.clone().count() as u64;
+        let mut containers: u64 = active.map(PodMachine::container_count).sum();
         for uid in new_uids.iter().rev() {
-            let pod = self.pods.get_mut(uid).filter(|pod| pod.is_active());
-            if let Some(pod) = pod.filter(|_| excess > 0) {
-                pod.reject(pods_max);
-                excess -= 1;
+            let Some(pod) = self.pods.get_mut(uid).filter(|pod| pod.is_active()) else {
+                continue;
+            };
+            let requested = pod.container_count();
+            if pods > pods_max {
+                pod.reject("pods", 1, pods_max, pods_max);
+            } else if containers > containers_max {
+                pod.reject(
+                    "containers",
+                    requested,
+                    containers - requested,
+                    containers_max,
+                );
+            } else {
+                return;
             }
+            pods -= 1;
+            containers -= requested;
         }
     }
 

@@ -250,16 +250,21 @@ impl PodMachine {
         }
     }
 
-    /// Ends the pod with `OutOfpods`: the node is full.
-    pub(super) fn reject(&mut self, pods_max: u64) {
-        let used = format!("requested: 1, used: {pods_max}, capacity: {pods_max}");
+    /// Ends the pod with `OutOfpods` or `OutOfcontainers`: the node is full.
+    pub(super) fn reject(&mut self, resource: &str, requested: u64, used: u64, capacity: u64) {
+        let amounts = format!("requested: {requested}, used: {used}, capacity: {capacity}");
         self.terminal_phase = Some(TerminalPhase {
             phase: "Failed",
-            reason: Some("OutOfpods".to_owned()),
+            reason: Some(format!("OutOf{resource}")),
             message: Some(format!(
-                "Pod was rejected: Node didn't have enough resource: pods, {used}"
+                "Pod was rejected: Node didn't have enough resource: {resource}, {amounts}"
             )),
         });
+    }
+
+    /// The number of containers in the pod's definition.
+    pub(super) fn container_count(&self) -> u64 {
+        self.hashes.len() as u64
     }
 
     /// Whether the pod counts towards the node's limit of pods.

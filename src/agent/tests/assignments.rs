@@ -244,3 +244,29 @@ fn pod_host_ip_and_generation_updates() {
         assert_eq!(status["observedGeneration"], generation);
     }
 }
+
+#[test]
+fn a_pod_beyond_the_container_limit_fails_even_if_a_client_wrote_its_start_time() {
+    let mut world = World::new();
+    world.agent = Agent::new(NodeInfo {
+        pods_max: 10,
+        ..node()
+    });
+    let container = |n| json!({"name": format!("c{n}"), "image": "i:1"});
+    let containers: Vec<Value> = (0..=bounds::NODE_CONTAINERS_MIN / 2)
+        .map(container)
+        .collect();
+    let volume = json!({"name": "v", "configMap": {"name": "missing"}});
+    let spec = json!({"containers": containers, "volumes": [volume]}).to_string();
+    for uid in ["a", "b"] {
+        world
+            .objects
+            .insert(uid.into(), object(uid, &spec).unwrap());
+    }
+    world.objects.get_mut("b").unwrap()["status"] = json!({"startTime": "2026-01-01T00:00:00Z"});
+    world.feed(world.listing());
+    world.send_desired(true, &["a"], Vec::new());
+    world.send_desired(false, &["b"], Vec::new());
+    assert_eq!(world.objects["a"]["status"]["phase"], "Pending");
+    assert_eq!(world.objects["b"]["status"]["reason"], "OutOfcontainers");
+}
