@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::Causes;
 use super::fields::{each, one_of};
+use super::{Causes, at_most};
 use crate::resource::cache::storage::{
     ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE, WAIT,
 };
@@ -16,6 +16,9 @@ const ACCESS_MODES: [&str; 4] = [
     "ReadWriteOnce",
     "ReadWriteOncePod",
 ];
+/// The maximum length of `accessModes`; a mode may be repeated. Each mode of a claim is compared with each mode of every
+/// available volume.
+const ACCESS_MODES_MAX: usize = 16;
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 /// The allowed values of [`FOLLOW`], the setting that lets a volume move to another machine together with its pods.
 const FOLLOW_VALUES: [&str; 2] = ["false", "true"];
@@ -269,6 +272,12 @@ fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
             "at least 1 access mode is required",
         );
     }
+    at_most(
+        ACCESS_MODES_MAX,
+        modes.len(),
+        &format!("{path}.accessModes"),
+        causes,
+    );
     for (path, mode) in each(spec, path, "accessModes") {
         if !ACCESS_MODES.iter().any(|allowed| mode == allowed) {
             causes.not_supported(path, mode, &ACCESS_MODES);
@@ -315,6 +324,10 @@ mod tests {
             (
                 json!({"accessModes": []}),
                 "spec.accessModes: Required value: at least 1 access mode is required",
+            ),
+            (
+                json!({"accessModes": vec!["ReadWriteOnce"; ACCESS_MODES_MAX + 1]}),
+                "spec.accessModes: Invalid value: 17: must have at most 16 items",
             ),
             (
                 json!({"accessModes": ["RWO"]}),
