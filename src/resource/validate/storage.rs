@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::Causes;
 use super::fields::{each, one_of};
+use super::{Causes, at_most};
 use crate::resource::cache::storage::{
     ENFORCED, FOLLOW, LOCAL_PATH, NODE_LOST, RECREATE_EMPTY, SIZE, WAIT,
 };
@@ -16,6 +16,9 @@ const ACCESS_MODES: [&str; 4] = [
     "ReadWriteOnce",
     "ReadWriteOncePod",
 ];
+/// The maximum length of `accessModes`; a mode may be repeated. Each mode of a claim is compared with each mode of every
+/// available volume.
+const ACCESS_MODES_MAX: usize = 16;
 const VOLUME_MODES: [&str; 2] = ["Block", "Filesystem"];
 /// The allowed values of [`FOLLOW`], the setting that lets a volume move to another machine together with its pods.
 const FOLLOW_VALUES: [&str; 2] = ["false", "true"];
@@ -33,10 +36,15 @@ const NON_SOURCE_FIELDS: [&str; 9] = [
     "volumeMode",
 ];
 
+/// The maximum size of a PersistentVolume's source, and also of its `mountOptions`, in bytes of JSON. A node decodes
+/// both for each mount. The source of a typical CSI volume has less than 2 KB.
+const MOUNT_FIELD_BYTES_MAX: usize = 16 << 10;
+
 /// `v1 PersistentVolume`.
 pub(crate) fn volume(object: &Value, causes: &mut Causes) {
     let spec = &object["spec"];
     check_access_modes(spec, "spec", causes);
+    check_mount_fields(spec, causes);
     if spec["capacity"]["storage"].is_null() {
         causes.required("spec.capacity", "");
     } else {
@@ -108,6 +116,15 @@ pub(crate) fn volume_update(new: &Value, current: &Value, causes: &mut Causes) {
     if !current["nodeAffinity"].is_null() && new["nodeAffinity"] != current["nodeAffinity"] {
         let detail = "field is immutable";
         causes.invalid("spec.nodeAffinity", &new["nodeAffinity"], detail);
+    }
+}
+
+/// Checks the size of the fields that nodes read to mount a volume.
+fn check_mount_fields(spec: &Value, causes: &mut Causes) {
+    for field in ["csi", "hostPath", "local", "mountOptions", "nfs"] {
+        if spec[field].to_string().len() > MOUNT_FIELD_BYTES_MAX {
+            causes.too_long(format!("spec.{field}"), MOUNT_FIELD_BYTES_MAX);
+        }
     }
 }
 
@@ -255,6 +272,12 @@ fn check_access_modes(spec: &Value, path: &str, causes: &mut Causes) {
             "at least 1 access mode is required",
         );
     }
+    at_most(
+        ACCESS_MODES_MAX,
+        modes.len(),
+        &format!("{path}.accessModes"),
+        causes,
+    );
     for (path, mode) in each(spec, path, "accessModes") {
         if !ACCESS_MODES.iter().any(|allowed| mode == allowed) {
             causes.not_supported(path, mode, &ACCESS_MODES);
@@ -301,6 +324,10 @@ mod tests {
             (
                 json!({"accessModes": []}),
                 "spec.accessModes: Required value: at least 1 access mode is required",
+            ),
+            (
+                json!({"accessModes": vec!["ReadWriteOnce"; ACCESS_MODES_MAX + 1]}),
+                "spec.accessModes: Invalid value: 17: must have at most 16 items",
             ),
             (
                 json!({"accessModes": ["RWO"]}),
@@ -422,5 +449,13 @@ mod tests {
                 .contains("immutable after creation")
         );
         assert_eq!(messages(|causes| volume_update(&host, &host, causes)), "");
+    }
+
+    #[test]
+    fn the_source_of_a_volume_has_a_size_limit() {
+        let path = "/".repeat(MOUNT_FIELD_BYTES_MAX);
+        let object = spec(&json!({"capacity": {"storage": "1"}, "hostPath": {"path": path}}));
+        let errors = messages(|causes| volume(&object, causes));
+        assert!(errors.contains("spec.hostPath: Too long"), "{errors}");
     }
 }
