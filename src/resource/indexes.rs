@@ -117,6 +117,21 @@ impl Indexes {
         )
     }
 
+    /// The indexes that are in this set or in the other set.
+    #[must_use]
+    pub fn union(&self, other: &Self) -> Self {
+        let mut intervals = [self.0.as_slice(), other.0.as_slice()].concat();
+        intervals.sort_unstable();
+        let mut merged: Vec<(i32, i32)> = Vec::new();
+        for (first, last) in intervals {
+            match merged.last_mut() {
+                Some(end) if first - 1 <= end.1 => end.1 = end.1.max(last),
+                _ => merged.push((first, last)),
+            }
+        }
+        Self(merged)
+    }
+
     /// The numbers in `0..end` that are not in the set, in ascending order.
     pub fn missing(&self, end: i32) -> impl Iterator<Item = i32> {
         let starts = std::iter::once(0).chain(self.0.iter().map(|(_, last)| last + 1));
@@ -189,5 +204,13 @@ mod tests {
         }
         assert_eq!(indexes.below(5).to_string(), "0-1,3-4");
         assert_eq!(indexes.last(), Some(12));
+    }
+
+    #[test]
+    fn a_union_merges_intervals_that_overlap_or_touch() {
+        let one = Indexes::parse("0-2,5,9-20").unwrap();
+        let other = Indexes::parse("3,7,10-11,19-30").unwrap();
+        assert_eq!(one.union(&other).to_string(), "0-3,5,7,9-30");
+        assert_eq!(one.union(&other), other.union(&one));
     }
 }

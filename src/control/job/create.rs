@@ -24,7 +24,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(600);
 impl JobSync<'_> {
     /// Whether the Job has this completion index.
     pub(super) fn has_index(&self, index: i32) -> bool {
-        index < self.spec.completions.unwrap_or_default()
+        (0..self.spec.completions.unwrap_or_default()).contains(&index)
     }
 
     /// Creates the missing pods, or deletes some if there are too many.
@@ -127,8 +127,9 @@ impl JobSync<'_> {
             .chain(self.terminating().filter(|_| waits_for_terminating));
         let busy: BTreeSet<i32> = busy.filter_map(|(_, pod)| index_of(pod)).collect();
         let end = self.spec.completions.unwrap_or_default();
-        let pending = tally.completed.missing(end);
-        let pending = pending.filter(|i| !busy.contains(i) && !tally.failed_indexes.contains(*i));
+        // Skip whole intervals, because a status may list two billion failed indexes.
+        let finished = tally.completed.union(&tally.failed_indexes);
+        let pending = finished.missing(end).filter(|index| !busy.contains(index));
         for index in pending.take(missing) {
             if control.is_full() {
                 return;

@@ -536,3 +536,15 @@ fn the_replacement_policy_decides_when_a_terminating_pod_is_replaced() {
         assert_eq!(phase(&world.pods()[0].1), "Pending");
     }
 }
+
+/// Regression test: the controller looked at each failed index, and blocked the leader for seconds.
+#[test]
+fn two_billion_failed_indexes_are_skipped_at_once() {
+    let spec = json!({"completionMode": "Indexed", "completions": i32::MAX, "parallelism": 0, "backoffLimitPerIndex": 1});
+    let mut world = world(spec);
+    world.merge(JOB, json!({"status": {"failedIndexes": "0-1999999999"}}));
+    world.patch(JOB, json!({"spec": {"parallelism": 1}}));
+    settle(&mut world);
+    let indexes: Vec<i32> = active_by_index(&world).into_keys().collect();
+    assert_eq!(indexes, [2_000_000_000]);
+}
