@@ -49,6 +49,8 @@ pub(crate) struct PodControl<'a> {
     created: usize,
     /// The size of the first pod created. The other pods have about the same size.
     pod_bytes: usize,
+    /// The total size of the claims that are created together with the pods.
+    claim_bytes: usize,
     events_written: usize,
 }
 
@@ -68,14 +70,20 @@ impl<'a> PodControl<'a> {
             entropy,
             created: 0,
             pod_bytes: 0,
+            claim_bytes: 0,
             events_written: 0,
         }
     }
 
     /// Whether no more pods should be created in this reconciliation.
     pub(crate) fn is_full(&self) -> bool {
-        let bytes = (self.created + 1) * self.pod_bytes;
+        let bytes = (self.created + 1) * self.pod_bytes + self.claim_bytes;
         self.created >= BURST_PODS_MAX || bytes > BURST_BYTES_MAX
+    }
+
+    /// Counts a PersistentVolumeClaim that is created for a pod against [`BURST_BYTES_MAX`].
+    pub(crate) fn count_claim(&mut self, claim: &Value) {
+        self.claim_bytes += memory_bytes(claim);
     }
 
     /// Generates a name that starts with `name_prefix` and that no pod in the namespace has.

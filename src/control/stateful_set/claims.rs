@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::{StatefulPods, WORKLOAD, WRITER, claim_name, unclaimed_volumes};
 use crate::control::Outcome;
 use crate::control::patches::{controller_reference, set_owners};
+use crate::control::pod_control::PodControl;
 use crate::resource::{ObjectKey, ResourceName};
 
 impl StatefulPods<'_> {
@@ -19,7 +20,12 @@ impl StatefulPods<'_> {
     }
 
     /// Creates the claims of one pod that do not exist yet.
-    pub(super) fn create_claims(&self, ordinal: i32, outcome: &mut Outcome) {
+    pub(super) fn create_claims(
+        &self,
+        ordinal: i32,
+        control: &mut PodControl<'_>,
+        outcome: &mut Outcome,
+    ) {
         for template in self.claim_templates() {
             let name = claim_name(template, &self.key.name, ordinal);
             let key = ObjectKey::new(&self.key.namespace, &name);
@@ -39,6 +45,7 @@ impl StatefulPods<'_> {
                 },
                 "spec": template.spec,
             });
+            control.count_claim(&claim);
             let resource = ResourceName::of::<PersistentVolumeClaim>();
             outcome.write(WRITER.create(resource, &key.namespace, claim));
         }
@@ -67,6 +74,9 @@ impl StatefulPods<'_> {
         let deletes_with_pod = is_delete(policy.and_then(|policy| policy.when_scaled.as_ref()));
         let desired_ordinals = self.ordinals();
         for (ordinal, (_, pod)) in &self.pods {
+            if outcome.is_full() {
+                return;
+            }
             let owner = if deletes_with_pod && !desired_ordinals.contains(ordinal) {
                 Some(controller_reference("v1", "Pod", &pod.metadata))
             } else {

@@ -253,7 +253,7 @@ impl<'a> StatefulPods<'a> {
         let is_ordered = self.spec.pod_management_policy.as_deref() != Some("Parallel");
         for ordinal in self.ordinals() {
             let is_settled = match self.pods.get(&ordinal) {
-                None if control.is_full() => return,
+                None if control.is_full() || outcome.is_full() => return,
                 None => {
                     self.create(ordinal, control, outcome);
                     false
@@ -343,7 +343,7 @@ impl<'a> StatefulPods<'a> {
         pod["spec"]["hostname"] = json!(name);
         pod["spec"]["subdomain"] = json!(self.spec.service_name);
         self.mount_claims(ordinal, &mut pod["spec"]);
-        self.create_claims(ordinal, outcome);
+        self.create_claims(ordinal, control, outcome);
         control.create(pod, outcome);
     }
 }

@@ -244,3 +244,19 @@ fn each_pod_gets_its_claims_and_keeps_them() {
     let left = left.filter(|(_, claim)| claim.metadata.deletion_timestamp.is_none());
     assert_eq!(left.count(), 1, "the surplus pod's claim should be deleted");
 }
+
+/// Regression test: one reconciliation built the claims of 500 pods, which took gigabytes.
+#[test]
+fn large_claims_make_a_burst_smaller() {
+    let annotations = json!({"a": "x".repeat(200_000)});
+    let claim = json!({"metadata": {"name": "data", "annotations": annotations},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
+    let spec =
+        json!({"replicas": 0, "podManagementPolicy": "Parallel", "volumeClaimTemplates": [claim]});
+    let mut world = world(spec);
+    world.patch(SET, json!({"spec": {"replicas": 500}}));
+    let key = ObjectKey::new("default", "db");
+    let outcome = StatefulSets.reconcile(&world.cache, &key, world.now, &mut world.entropy);
+    let writes = outcome.unwrap().writes.len();
+    assert!((100..200).contains(&writes), "{writes}");
+}
