@@ -527,11 +527,11 @@ fn is_starting(pod: &Pod, now: Timestamp) -> bool {
         .as_ref()
         .map_or(started.0, |time| time.0);
     let is_ready = ready.status == "True";
-    if started.0 + CPU_INITIALIZATION_PERIOD > now {
+    if now.duration_since(started.0) < CPU_INITIALIZATION_PERIOD {
         // The measurement must not include the time before the pod was ready.
-        return !is_ready || since + SignedDuration::from_secs(15) > now;
+        return !is_ready || now.duration_since(since) < SignedDuration::from_secs(15);
     }
-    !is_ready && started.0 + INITIAL_READINESS_DELAY > since
+    !is_ready && since.duration_since(started.0) < INITIAL_READINESS_DELAY
 }
 
 /// Sets a condition.

@@ -147,7 +147,7 @@ fn still_disrupted(
     let alive: BTreeSet<&str> = alive.map(|(key, _)| key.name.as_str()).collect();
     let mut disrupted = old_status.disrupted_pods.clone().unwrap_or_default();
     disrupted.retain(|name, since| {
-        let remaining = since.0 + DELETION_TIMEOUT - now;
+        let remaining = DELETION_TIMEOUT - now.duration_since(since.0);
         let remaining = Duration::try_from(remaining).unwrap_or_default();
         let is_pending = alive.contains(name.as_str()) && !remaining.is_zero();
         if is_pending {

@@ -225,3 +225,12 @@ fn metrics_of_other_servers_scale_a_workload() {
     );
     assert_eq!(current[1]["external"]["current"], json!({"value": "10"}));
 }
+
+#[test]
+fn the_last_possible_time_in_a_pod_status_causes_no_panic() {
+    let time = "9999-12-30T21:59:59Z";
+    let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": time});
+    let pod = json!({"status": {"startTime": time, "conditions": [ready]}});
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    assert!(is_starting(&pod, Timestamp::UNIX_EPOCH));
+}

@@ -226,3 +226,13 @@ fn an_outdated_count_does_not_undo_an_eviction() {
     let error = plan_request(&world, &stale_outcome.writes[0].request).unwrap_err();
     assert_eq!(error.code, 409, "{error}");
 }
+
+#[test]
+fn the_last_possible_time_of_an_eviction_causes_no_panic() {
+    let mut world = world(json!({"minAvailable": 2}));
+    let pod = world.names::<Pod>().remove(0);
+    let status = json!({"disruptedPods": {pod: "9999-12-30T21:59:59Z"}});
+    world.merge(BUDGET, json!({ "status": status }));
+    settle(&mut world);
+    assert_eq!(disruptions_allowed(&world), 0);
+}
