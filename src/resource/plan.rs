@@ -221,6 +221,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let body_bytes = match &request.verb {
         // A few bytes of patch can copy an object many times.
         Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => COLLECTION_WORK_BYTES,
+        // An eviction reads all PodDisruptionBudgets of its namespace.
+        _ if request.subresource.as_deref() == Some("eviction") => COLLECTION_WORK_BYTES,
         Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => min_encoded_bytes(body),
         Verb::Delete(_) | Verb::Connect(_) => 0,
         Verb::DeleteCollection { .. } => COLLECTION_WORK_BYTES,

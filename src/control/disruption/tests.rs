@@ -236,3 +236,11 @@ fn the_last_possible_time_of_an_eviction_causes_no_panic() {
     settle(&mut world);
     assert_eq!(disruptions_allowed(&world), 0);
 }
+
+#[test]
+fn an_eviction_counts_as_expensive_because_it_reads_all_budgets() {
+    use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
+    let world = world(json!({"minAvailable": 2}));
+    let request = eviction(&world.names::<Pod>()[0]);
+    assert!(work_bytes(&world.view(), &request) >= COLLECTION_WORK_BYTES);
+}

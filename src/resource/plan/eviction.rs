@@ -1,5 +1,6 @@
 //! Evictions, as sent by `kubectl drain`. An eviction deletes a pod if the pod's PodDisruptionBudget allows a disruption.
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::super::kinds::registry;
@@ -97,21 +98,38 @@ fn is_ready(pod: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// The PodDisruptionBudgets that select the pod.
+/// The part of a stored budget that says which pods it selects. The other fields are not decoded.
+#[derive(Deserialize)]
+struct Budget {
+    spec: BudgetSpec,
+}
+
+#[derive(Deserialize)]
+struct BudgetSpec {
+    #[serde(default)]
+    selector: Value,
+}
+
+/// The first two PodDisruptionBudgets that select the pod. A second budget already makes the eviction fail.
 fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
     let kind = registry::find("policy", "v1", "poddisruptionbudgets");
     let kind = kind.expect("budgets are in the registry");
     let mut budgets = Vec::new();
     for (key, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
-        let object = super::parse(&record.value)?;
+        let Ok(budget) = serde_json::from_slice::<Budget>(&record.value) else {
+            continue;
+        };
         // Validation has refused selectors that cannot be read.
-        let selector = Labels::of_json(&object["spec"]["selector"]);
+        let selector = Labels::of_json(&budget.spec.selector);
         if selector.is_ok_and(|selector| selector.matches_json(&pod["metadata"]["labels"])) {
             budgets.push(Stored {
                 key: key.to_owned(),
-                object,
+                object: super::parse(&record.value)?,
                 revision: record.mod_revision,
             });
+        }
+        if budgets.len() > 1 {
+            break;
         }
     }
     Ok(budgets)
