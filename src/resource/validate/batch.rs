@@ -10,6 +10,7 @@ use super::{Causes, at_most, non_negative};
 use crate::resource::cron::{Schedule, time_zone};
 use crate::resource::defaults::batch::{CONTROLLER_UID, JOB_NAME};
 use crate::resource::indexes::Indexes;
+use crate::resource::schema::json::{ensure_object, items, remove};
 use crate::resource::selector::Labels;
 
 /// The maximum parallelism of an Indexed Job, and the maximum number of failed indexes, as in Kubernetes.
@@ -61,9 +62,8 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
     if !is_elastic {
         immutable_fields.push("completions");
     }
-    // A suspended Job may still change its template, for example to choose the nodes for its pods.
     let is_suspended = current["suspend"] == true;
-    if !is_suspended {
+    if !is_suspended || immutable_pod_spec(new) != immutable_pod_spec(current) {
         immutable_fields.push("template");
     }
     for field in immutable_fields {
@@ -71,6 +71,26 @@ pub(crate) fn job_update(new: &Value, current: &Value, causes: &mut Causes) {
             causes.invalid(format!("spec.{field}"), &new[field], "field is immutable");
         }
     }
+}
+
+/// A Job's pod spec without the fields that a suspended Job may change: scheduling directives and resources.
+fn immutable_pod_spec(job_spec: &Value) -> Value {
+    let mut pod = job_spec["template"]["spec"].clone();
+    for field in [
+        "nodeSelector",
+        "tolerations",
+        "schedulingGates",
+        "resources",
+    ] {
+        remove(&mut pod, field);
+    }
+    remove(ensure_object(&mut pod, "affinity"), "nodeAffinity");
+    for list in ["initContainers", "containers"] {
+        for container in items(&mut pod, list) {
+            remove(container, "resources");
+        }
+    }
+    pod
 }
 
 /// Validates a `batch/v1 CronJob`.
@@ -554,5 +574,18 @@ mod tests {
             cron_job(&object, &mut causes);
             assert_eq!(causes.to_string(), expected, "{patch}");
         }
+    }
+
+    #[test]
+    fn a_suspended_job_may_change_its_resources_but_not_its_image() {
+        let is_allowed = |field: &str, value: Value| {
+            let current = job_with(json!({"suspend": true}));
+            let (mut new, mut causes) = (current.clone(), Causes::default());
+            new["spec"]["template"]["spec"]["containers"][0][field] = value;
+            job_update(&new, &current, &mut causes);
+            causes.is_empty()
+        };
+        assert!(is_allowed("resources", json!({"limits": {"cpu": "1"}})));
+        assert!(!is_allowed("image", json!("other")));
     }
 }
