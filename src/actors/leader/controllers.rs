@@ -172,7 +172,7 @@ impl ControllerHost {
         }
     }
 
-    /// Sets the worker threads on which the controllers run if there are many objects.
+    /// Sets the worker threads on which the controllers reconcile.
     #[must_use]
     pub fn with_workers(self, workers: Workers) -> Self {
         Self { workers, ..self }
@@ -281,11 +281,10 @@ impl ControllerHost {
             wall: self.clock.wall(),
             seed: self.entropy.next_u64(),
         };
-        let bytes = leading.effort.work_size(work_bytes(&leading.cache), now);
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
             // A panic is caught for each key separately, so no key is lost.
-            let ended = workers.run(bytes, move || round.run()).await;
+            let ended = workers.run(LONG_BYTES_MIN, move || round.run()).await;
             let (done, leftover_keys) = ended.unwrap_or_default();
             me.do_send(RoundEnded {
                 leadership,

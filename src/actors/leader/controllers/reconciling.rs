@@ -2,6 +2,8 @@
 //!
 //! One ReplicaSet may be compared with a hundred thousand pods, which takes seconds. If Raft's thread were blocked for
 //! seconds, the leader would lose its leadership. The next leader would then be blocked by the same key.
+//!
+//! This holds in a small cluster too, because a few large objects can make one key just as slow.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,7 +20,8 @@ use crate::resource::{Cache, ObjectKey};
 
 /// The time after which a round starts no further key, so that the writes for the earlier keys are not delayed.
 const ROUND_BUDGET: Duration = Duration::from_millis(5);
-/// The cost of reconciling a key, for each object in the cache. The unit is the time needed to parse one byte.
+/// The cost of finding the keys that a change affects, for each object in the cache. The unit is the time needed to
+/// parse one byte.
 pub(super) const BYTES_PER_OBJECT: usize = 16;
 
 /// A round: several keys that are reconciled one after another in one job.

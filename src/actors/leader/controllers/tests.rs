@@ -357,7 +357,7 @@ async fn many_dependents_are_deleted_with_their_owner() {
         .await;
 }
 
-/// A controller that records on which threads it is asked for keys.
+/// A controller that records on which threads it is called. It reconciles only the keys of a new leader.
 #[derive(Clone, Default)]
 struct ThreadRecorder(Arc<Mutex<Vec<ThreadId>>>);
 
@@ -382,8 +382,28 @@ impl Controller for ThreadRecorder {
         _: jiff::Timestamp,
         _: &mut dyn RngCore,
     ) -> Result<Outcome, ReconcileError> {
+        self.0.lock().unwrap().push(thread::current().id());
         Ok(Outcome::default())
     }
+}
+
+/// Regression test: the first slow key of a small cluster was reconciled on Raft's thread.
+#[actix::test]
+async fn in_a_small_cluster_keys_are_reconciled_on_another_thread() {
+    let leader = Handle::start();
+    leader
+        .create("namespaces", json!({"metadata": {"name": "default"}}))
+        .await;
+    let lease = json!({"metadata": {"name": "l", "namespace": "default"}, "spec": {}});
+    leader.create("leases.coordination.k8s.io", lease).await;
+    let recorder = ThreadRecorder::default();
+    let controllers: Vec<Box<dyn Controller>> = vec![Box::new(recorder.clone())];
+    let host = new_host(&leader, controllers).with_workers(Workers::with_threads());
+    leader.lead(&host.start()).await;
+    while recorder.0.lock().unwrap().is_empty() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    assert_ne!(recorder.0.lock().unwrap()[0], thread::current().id());
 }
 
 /// Regression test: with 3,000 Services of a hundred labels each, mapping one pod to keys blocked Raft for a second.
