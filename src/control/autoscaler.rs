@@ -28,7 +28,7 @@ use crate::resource::cache::usage::Used;
 use crate::resource::cache::{Cached, Change};
 use crate::resource::request::time::whole_second;
 use crate::resource::schema::quantity::Quantity;
-use crate::resource::selector::Labels;
+use crate::resource::selector::{Labels, text as selector_text};
 use crate::resource::{Cache, ObjectKey, Request, Writer};
 pub use outside::metric_queries;
 use pace::{Bounds, Explanation, HISTORY, History};
@@ -57,8 +57,8 @@ struct Target {
     replicas: i32,
     current_replicas: i32,
     selector: Labels,
-    /// The same selector as `selector`, in the API's format.
-    labels: LabelSelector,
+    /// The same selector as `selector`, in the format of a URL's query.
+    selector_text: String,
     /// Makes the request that sets its size.
     scale_request: fn(&ObjectKey, i32) -> Request,
 }
@@ -215,7 +215,7 @@ fn find_target(cache: &Cache, key: &ObjectKey, kind: &str) -> Result<Target, Str
             replicas: replicas.unwrap_or(1),
             current_replicas: existing.unwrap_or_default(),
             selector: Labels::of(&selector).map_err(|error| error.to_string())?,
-            labels: selector,
+            selector_text: selector_text(&json!(selector)),
             scale_request: |key, replicas| {
                 let patch = json!({"spec": {"replicas": replicas}});
                 WRITER.patch::<T>(key, patch).on("scale")

@@ -210,7 +210,7 @@ fn start_informer(
             .map(|cluster_view| cluster_view.view.clone())
     };
     let (metrics_reader, outside_metrics) = MetricsReader::new(servers, view);
-    let metrics_reader = metrics_reader.start();
+    let metrics_reader = metrics_reader.with_workers(workers.clone()).start();
     // Controllers write through the dispatcher, which knows whether a node may still run a pod that must not run twice.
     let guarded_submit = dispatcher.clone().recipient();
     let admission = outbound

@@ -27,6 +27,7 @@ use crate::control::metric_queries;
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
+use crate::env::workers::{LONG_BYTES_MIN, Workers};
 use crate::resource::Cache;
 use crate::resource::cache::Cached;
 use crate::resource::outside_metrics::{MetricQuery, OutsideMetrics, Readings, Subject};
@@ -42,10 +43,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const DEBOUNCE_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent requests to each of the two metrics APIs.
 const CONCURRENT_REQUESTS_MAX: usize = 16;
-/// The maximum number of metrics read per namespace, and in total. Each metric needs its own connection, which costs a
-/// millisecond of CPU time.
-const METRICS_PER_NAMESPACE_MAX: usize = 32;
-const METRICS_MAX: usize = 1_024;
 
 /// The client for extension API servers that provide metrics.
 #[derive(Clone)]
@@ -114,18 +111,6 @@ impl MetricServers {
     }
 }
 
-/// Splits the queries into those within the limits and those beyond them.
-fn split_by_limits(queries: BTreeSet<MetricQuery>) -> (Vec<MetricQuery>, Vec<MetricQuery>) {
-    let (mut per_namespace, mut total) = (BTreeMap::<String, usize>::new(), 0);
-    queries.into_iter().partition(|query| {
-        let count = per_namespace.entry(query.namespace.clone()).or_default();
-        *count += 1;
-        let accepted = *count <= METRICS_PER_NAMESPACE_MAX && total < METRICS_MAX;
-        total += usize::from(accepted);
-        accepted
-    })
-}
-
 /// Metrics were read.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -137,6 +122,7 @@ struct MetricsRead {
 /// The actor that fetches the metrics.
 pub struct MetricsReader {
     servers: MetricServers,
+    workers: Workers,
     /// Returns the newest view of the store, in which the APIServices are looked up.
     view: Box<dyn Fn() -> Option<View>>,
     publisher: watch::Sender<OutsideMetrics>,
@@ -161,6 +147,7 @@ impl MetricsReader {
         let (publisher, receiver) = watch::channel(OutsideMetrics::default());
         let reader = Self {
             servers,
+            workers: Workers::none(),
             view: Box::new(view),
             publisher,
             leadership: 0,
@@ -173,7 +160,13 @@ impl MetricsReader {
         (reader, receiver)
     }
 
-    /// Reads the metrics that are due. A new metric is due at once, and all metrics are due every [`READ_INTERVAL`].
+    /// Sets the worker threads on which the reader looks through the autoscalers.
+    #[must_use]
+    pub fn with_workers(self, workers: Workers) -> Self {
+        Self { workers, ..self }
+    }
+
+    /// Finds the metrics that the autoscalers need, and reads those that are due.
     fn read_due_metrics(&mut self, ctx: &mut Context<Self>) {
         let Some(cache) = self.cache.as_ref().filter(|_| !self.is_reading) else {
             return;
@@ -182,7 +175,20 @@ impl MetricsReader {
             self.publish(BTreeMap::new());
             return;
         }
-        let queries = metric_queries(cache);
+        let (cache, workers, leadership) = (cache.clone(), self.workers.clone(), self.leadership);
+        self.is_reading = true;
+        let job = move || metric_queries(&cache);
+        let queries = async move { workers.run(LONG_BYTES_MIN, job).await };
+        ctx.spawn(queries.into_actor(self).map(move |queries, reader, ctx| {
+            if reader.leadership == leadership {
+                reader.is_reading = false;
+                reader.read_if_due(queries.unwrap_or_default(), ctx);
+            }
+        }));
+    }
+
+    /// Sends the queries that are due. A new query is due at once, and all queries are due every [`READ_INTERVAL`].
+    fn read_if_due(&mut self, queries: BTreeSet<MetricQuery>, ctx: &mut Context<Self>) {
         let mut current = BTreeMap::clone(&self.publisher.borrow());
         current.retain(|query, _| queries.contains(query));
         let view = (!queries.is_empty()).then(&self.view).flatten();
@@ -198,15 +204,8 @@ impl MetricsReader {
             self.next_full_read = now + READ_INTERVAL;
         }
         self.schedule_read(self.next_full_read.saturating_sub(now), ctx);
-        let (accepted, refused) = split_by_limits(queries);
-        for query in refused {
-            let reason = format!(
-                "Kagero reads at most {METRICS_PER_NAMESPACE_MAX} metrics of other API servers for a namespace, and {METRICS_MAX} for all"
-            );
-            current.insert(query, Err(reason));
-        }
         let is_due = |query: &MetricQuery| all_are_due || !current.contains_key(query);
-        let due_queries: Vec<MetricQuery> = accepted.into_iter().filter(is_due).collect();
+        let due_queries: Vec<MetricQuery> = queries.into_iter().filter(is_due).collect();
         self.publish(current);
         if due_queries.is_empty() {
             return;
@@ -223,8 +222,11 @@ impl MetricsReader {
         ctx.spawn(read.into_actor(self));
     }
 
-    /// Schedules the next read after `delay`, replacing any earlier timer.
+    /// Schedules the next read after `delay`. Replaces an earlier timer, unless that timer ends within [`DEBOUNCE_DELAY`].
     fn schedule_read(&mut self, delay: Duration, ctx: &mut Context<Self>) {
+        if self.is_debouncing {
+            return;
+        }
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
@@ -296,7 +298,7 @@ impl Handler<CacheChanged> for MetricsReader {
         let mut changes = message.changes.iter();
         let affects_autoscalers =
             changes.any(|change| change.prefix == HorizontalPodAutoscaler::PREFIX);
-        if affects_autoscalers && !self.is_debouncing {
+        if affects_autoscalers {
             self.schedule_read(DEBOUNCE_DELAY, ctx);
         }
     }
@@ -307,31 +309,9 @@ impl Handler<CacheEnded> for MetricsReader {
 
     fn handle(&mut self, _: CacheEnded, ctx: &mut Context<Self>) {
         self.reset(None);
+        self.is_debouncing = false;
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_namespace_with_many_metrics_does_not_starve_others() {
-        let query = |namespace: &str, number: usize| MetricQuery {
-            namespace: namespace.to_owned(),
-            metric: format!("m{number:03}"),
-            selector: String::new(),
-            subject: Subject::External,
-        };
-        let mut queries: BTreeSet<_> = (0..100).map(|number| query("a", number)).collect();
-        queries.insert(query("b", 0));
-        let (accepted, refused) = split_by_limits(queries);
-        assert_eq!(
-            (accepted.len(), refused.len()),
-            (METRICS_PER_NAMESPACE_MAX + 1, 68)
-        );
-        assert_eq!(accepted.last(), Some(&query("b", 0)));
     }
 }

@@ -13,10 +13,17 @@ use serde_json::json;
 use super::replicas::{Goal, Proposal, Sample, propose, replicas_for_average, replicas_for_value};
 use super::{Measured, Target, find_target};
 use crate::resource::cache::pods::{condition, is_terminating, phase};
-use crate::resource::outside_metrics::{MetricQuery, Reading, Subject};
+use crate::resource::outside_metrics::{MetricQuery, Reading, Readings, Subject};
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::selector::text;
 use crate::resource::{Cache, ObjectKey};
+
+/// The maximum number of metrics read per namespace, and in total. Each metric needs its own connection, which costs a
+/// millisecond of CPU time.
+const METRICS_PER_NAMESPACE_MAX: usize = 32;
+const METRICS_MAX: usize = 1_024;
+/// The maximum size of the names and selectors in one query, in bytes. The leader keeps several copies of each query.
+const QUERY_BYTES_MAX: usize = 8 << 10;
 
 /// A metric that another API server provides.
 struct Source<'a> {
@@ -69,7 +76,7 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQu
             name: object.name.clone(),
         }
     } else if spec.pods.is_some() {
-        Subject::Pods(text(&json!(target.labels)))
+        Subject::Pods(target.selector_text.clone())
     } else {
         Subject::External
     };
@@ -83,13 +90,55 @@ fn query(spec: &MetricSpec, namespace: &str, target: &Target) -> Option<MetricQu
     })
 }
 
-/// All queries that autoscalers need other API servers to answer.
+fn is_too_long(query: &MetricQuery) -> bool {
+    let subject_bytes = match &query.subject {
+        Subject::Pods(selector) => selector.len(),
+        Subject::Object {
+            api_version,
+            kind,
+            name,
+        } => api_version.len() + kind.len() + name.len(),
+        Subject::External => 0,
+    };
+    query.metric.len() + query.selector.len() + subject_bytes > QUERY_BYTES_MAX
+}
+
+/// Whether there is no room for another query in this namespace.
+fn is_at_limit<'a>(
+    queries: impl ExactSizeIterator<Item = &'a MetricQuery>,
+    namespace: &str,
+) -> bool {
+    queries.len() >= METRICS_MAX
+        || queries.filter(|query| query.namespace == namespace).count() >= METRICS_PER_NAMESPACE_MAX
+}
+
+/// The result of a query, or why the leader does not send the query. `None` while the first read is pending.
+fn readings_of(cache: &Cache, query: &MetricQuery) -> Option<Readings> {
+    let all = cache.outside_metrics();
+    if let Some(readings) = all.get(query) {
+        return Some(readings.clone());
+    }
+    if is_too_long(query) {
+        return Some(Err(format!(
+            "its names and selectors have more than {QUERY_BYTES_MAX} bytes"
+        )));
+    }
+    is_at_limit(all.keys(), &query.namespace).then(|| {
+        Err(format!(
+            "Kagero reads at most {METRICS_PER_NAMESPACE_MAX} metrics of other API servers for a namespace, and {METRICS_MAX} for all"
+        ))
+    })
+}
+
+/// The queries that autoscalers need other API servers to answer, as far as the limits allow.
 pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
-    let mut queries = BTreeSet::new();
+    let mut queries = BTreeSet::<MetricQuery>::new();
     for (key, scaler) in cache.list::<HorizontalPodAutoscaler>() {
         let Some(spec) = &scaler.spec else { continue };
         let metrics = spec.metrics.as_deref().unwrap_or_default();
-        if metrics.iter().all(|metric| source(metric).is_none()) {
+        if metrics.iter().all(|metric| source(metric).is_none())
+            || is_at_limit(queries.iter(), &key.namespace)
+        {
             continue;
         }
         let target_ref = &spec.scale_target_ref;
@@ -101,7 +150,11 @@ pub fn metric_queries(cache: &Cache) -> BTreeSet<MetricQuery> {
             let needed = metrics
                 .iter()
                 .filter_map(|metric| query(metric, &key.namespace, &target));
-            queries.extend(needed);
+            for query in needed.filter(|query| !is_too_long(query)) {
+                if !queries.contains(&query) && !is_at_limit(queries.iter(), &key.namespace) {
+                    queries.insert(query);
+                }
+            }
         }
     }
     queries
@@ -117,7 +170,7 @@ pub(super) fn is_first_read_pending(
     let mut needed = metrics
         .iter()
         .filter_map(|metric| query(metric, namespace, target));
-    needed.any(|query| !cache.outside_metrics().contains_key(&query))
+    needed.any(|query| readings_of(cache, &query).is_none())
 }
 
 /// Computes the replica count that a metric proposes. Returns `None` if the metric does not come from another API
@@ -130,7 +183,7 @@ pub(super) fn measure(
     pods: &[&Pod],
 ) -> Option<Result<Measured, (&'static str, String)>> {
     let (source, query) = (source(spec)?, query(spec, namespace, target)?);
-    let measured = match cache.outside_metrics().get(&query) {
+    let measured = match &readings_of(cache, &query) {
         None => Err("it was not read yet".to_owned()),
         Some(Err(why)) => Err(why.clone()),
         Some(Ok(readings)) if spec.pods.is_some() => {

@@ -234,3 +234,32 @@ fn the_last_possible_time_in_a_pod_status_causes_no_panic() {
     let pod: Pod = serde_json::from_value(pod).unwrap();
     assert!(is_starting(&pod, Timestamp::UNIX_EPOCH));
 }
+
+#[test]
+fn metrics_beyond_the_limit_of_a_namespace_are_not_read() {
+    let target = json!({"type": "Value", "value": "10"});
+    let external = |name: String| json!({"type": "External", "external": {"metric": {"name": name}, "target": target}});
+    let names = (0..40).map(|number| format!("m{number}"));
+    let mut world = world(2, &names.map(external).collect::<Value>());
+    let queries = metric_queries(&world.cache);
+    assert_eq!(queries.len(), 32);
+    let reading = Reading {
+        object_name: String::new(),
+        millis: 1,
+    };
+    let readings: Readings = Ok([reading].into());
+    let answers = queries.into_iter().map(|query| (query, readings.clone()));
+    world.cache.set_outside_metrics(Arc::new(answers.collect()));
+    world.settle(&[&Autoscalers]);
+    assert!(status(&world).to_string().contains("at most 32 metrics"));
+}
+
+#[test]
+fn an_autoscaler_has_at_most_64_metrics() {
+    use crate::resource::validate::{Causes, autoscaler::autoscaler};
+    let cpu = metric(json!({"type": "Utilization", "averageUtilization": 50}));
+    let mut causes = Causes::default();
+    let metrics = vec![cpu[0].clone(); 65];
+    autoscaler(&json!({"spec": {"metrics": metrics}}), &mut causes);
+    assert!(causes.iter().any(|cause| cause.field == "spec.metrics"));
+}

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::Causes;
+use super::{Causes, at_most};
 use crate::resource::request::names;
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::schema::quantity::Quantity;
@@ -11,6 +11,8 @@ use crate::resource::selector::Labels;
 /// The maximum period of a scaling policy, and the maximum stabilization window, in seconds.
 const PERIOD_SECONDS_MAX: i64 = 1_800;
 const WINDOW_SECONDS_MAX: i64 = 3_600;
+/// The maximum number of metrics of an autoscaler. For each metric, the controller reads all containers of all pods.
+const METRICS_MAX: usize = 64;
 
 /// Validates an `autoscaling/v2 HorizontalPodAutoscaler`.
 pub(crate) fn autoscaler(object: &Value, causes: &mut Causes) {
@@ -32,6 +34,7 @@ pub(crate) fn autoscaler(object: &Value, causes: &mut Causes) {
         causes.invalid("spec.maxReplicas", max, detail);
     }
     let metrics = spec["metrics"].as_array().into_iter().flatten();
+    at_most(METRICS_MAX, metrics.clone().count(), "spec.metrics", causes);
     for (at, metric) in metrics.enumerate() {
         check_metric(metric, &format!("spec.metrics[{at}]"), causes);
     }
