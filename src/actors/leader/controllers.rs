@@ -40,7 +40,7 @@ use churn::PodChurn;
 use pace::{Pace, Work};
 use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, work_bytes};
-use writing::AdmissionClient;
+use writing::{AdmissionClient, Admitting};
 
 /// The maximum number of keys reconciled in one round.
 const KEYS_PER_ROUND_MAX: usize = 256;
@@ -114,8 +114,8 @@ struct LeaderState {
     /// Keys that did not fit into the time budget of the last round.
     leftover_keys: VecDeque<(usize, ObjectKey)>,
     in_flight: usize,
-    /// The number of keys that wait for admission webhooks.
-    admitting_keys: usize,
+    /// The writes that wait for admission webhooks.
+    admitting: Admitting,
     /// The controller whose turn is next.
     next_controller: usize,
     events: EventTtl,
@@ -489,7 +489,7 @@ impl Handler<CacheGrew> for ControllerHost {
             reconciling: false,
             leftover_keys: VecDeque::new(),
             in_flight: 0,
-            admitting_keys: 0,
+            admitting: Admitting::default(),
             next_controller: 0,
             events: EventTtl::default(),
             next_sweep: now,

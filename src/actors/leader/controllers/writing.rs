@@ -16,7 +16,8 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::resource::plan::may_need_webhooks;
-use crate::resource::{Reply, Request, Status};
+use crate::resource::schema::json::memory_bytes;
+use crate::resource::{Reply, Request, Status, Verb};
 use crate::store::View;
 
 /// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
@@ -24,6 +25,55 @@ const ADMITTING_KEYS_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
 const CONCURRENT_WRITES_MAX: usize = 8;
+
+/// The memory for all writes that wait for webhooks, in bytes. One key's writes may take 16 MiB, and may wait for minutes.
+const ADMITTING_BYTES_MAX: usize = 64 << 20;
+/// Each key may use this many bytes even beyond [`ADMITTING_BYTES_MAX`], so that a slow webhook does not stop other keys.
+const KEY_BYTES_MIN: usize = ADMITTING_BYTES_MAX / ADMITTING_KEYS_MAX;
+
+/// Counts the writes that wait for webhooks.
+#[derive(Default)]
+pub(super) struct Admitting {
+    keys: usize,
+    bytes: usize,
+}
+
+impl Admitting {
+    /// Counts the first writes of a key that fit into the limits, and drops the others. Returns the bytes that were
+    /// counted, or `None` if no write fits.
+    fn add(&mut self, requests: &mut Vec<Request>) -> Option<usize> {
+        if self.keys >= ADMITTING_KEYS_MAX {
+            return None;
+        }
+        let free_bytes = ADMITTING_BYTES_MAX.saturating_sub(self.bytes);
+        let (mut count, mut bytes) = (0, 0);
+        for request in &*requests {
+            let request_bytes = match &request.verb {
+                Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => {
+                    memory_bytes(body)
+                }
+                _ => 0,
+            };
+            if bytes + request_bytes > free_bytes.max(KEY_BYTES_MIN) {
+                break;
+            }
+            count += 1;
+            bytes += request_bytes;
+        }
+        if count == 0 {
+            return None;
+        }
+        requests.truncate(count);
+        self.keys += 1;
+        self.bytes += bytes;
+        Some(bytes)
+    }
+
+    fn remove(&mut self, bytes: usize) {
+        self.keys -= 1;
+        self.bytes -= bytes;
+    }
+}
 
 /// Sends writes through the admission webhooks.
 #[derive(Clone)]
@@ -47,6 +97,8 @@ struct Submitted {
 struct Admitted {
     leadership: u64,
     writes: KeyWrites,
+    /// The result of [`Admitting::add`] for these writes.
+    bytes: usize,
     replies: Vec<Result<Reply, Status>>,
 }
 
@@ -115,7 +167,7 @@ impl ControllerHost {
     /// Submits the writes of one key if a webhook applies to them. Otherwise returns the writes to the caller.
     fn admit(
         &mut self,
-        writes: KeyWrites,
+        mut writes: KeyWrites,
         batch: &mut Batch,
         ctx: &mut Context<Self>,
     ) -> Option<KeyWrites> {
@@ -127,8 +179,8 @@ impl ControllerHost {
         let (Some((client, view)), Some(leading)) = (client_and_view, &mut self.leading) else {
             return Some(writes);
         };
-        let requests = batch.requests.split_off(start);
-        if leading.admitting_keys >= ADMITTING_KEYS_MAX {
+        let mut requests = batch.requests.split_off(start);
+        let Some(bytes) = leading.admitting.add(&mut requests) else {
             let (now, queue) = (
                 self.clock.now(),
                 &mut leading.queues[writes.work.controller],
@@ -136,14 +188,16 @@ impl ControllerHost {
             queue.add_at(writes.work.key.clone(), now + RETRY_DELAY);
             leading.finish(writes.work, now);
             return None;
-        }
-        leading.admitting_keys += 1;
+        };
+        writes.is_truncated |= requests.len() < writes.requests;
+        writes.requests = requests.len();
         let (leadership, me, submit) = (self.leadership, ctx.address(), self.submit.clone());
         let write = async move {
             let replies = client.write(view, requests, submit).await;
             me.do_send(Admitted {
                 leadership,
                 writes,
+                bytes,
                 replies,
             });
         };
@@ -227,9 +281,31 @@ impl Handler<Admitted> for ControllerHost {
         let Some(leading) = self.state_of(message.leadership) else {
             return;
         };
-        leading.admitting_keys -= 1;
+        leading.admitting.remove(message.bytes);
         let now = self.clock.now();
         self.on_replies(message.writes, &message.replies, now);
         self.turn(ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::resource::{ResourceName, Writer};
+
+    #[test]
+    fn the_writes_that_wait_for_webhooks_take_limited_memory() {
+        let (writer, pods) = (Writer { user: "u" }, ResourceName::new("", "v1", "pods"));
+        let request = writer.create(pods, "default", json!("x".repeat(100_000)));
+        let (mut admitting, mut counts) = (Admitting::default(), Vec::new());
+        for _ in 0..10 {
+            let mut requests = vec![request.clone(); 160];
+            admitting.add(&mut requests).unwrap();
+            counts.push(requests.len());
+        }
+        assert_eq!((counts[0], counts[9]), (160, 2));
+        assert!(admitting.bytes < 2 * ADMITTING_BYTES_MAX);
     }
 }
