@@ -126,7 +126,7 @@ impl Schedule {
         let fields = match self {
             Self::Every(interval) => {
                 let periods = until.duration_since(after).as_secs() / interval.as_secs().max(1);
-                let periods = i32::try_from(periods).unwrap_or(i32::MAX);
+                let periods = i32::try_from(periods.max(0)).unwrap_or(i32::MAX);
                 return (periods > 0).then(|| after + *interval * periods);
             }
             Self::At(fields) => fields,
@@ -386,5 +386,12 @@ mod tests {
             );
         }
         assert!(time_zone("Mars/Olympus").is_none());
+    }
+
+    #[test]
+    fn an_interval_is_not_due_if_its_last_run_is_in_the_far_future() {
+        let schedule = Schedule::parse("@every 1s").unwrap();
+        let (last_run, now) = (at("9999-12-30T00:00:00Z"), at("2026-01-01T00:00:00Z"));
+        assert_eq!(schedule.last(last_run, now, &TimeZone::UTC), None);
     }
 }
