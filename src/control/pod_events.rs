@@ -11,9 +11,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use rand::RngCore;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::{EventSource, Level, event};
 use crate::resource::Request;
@@ -26,9 +26,30 @@ const COMPONENT: &str = "kubelet";
 /// The fields of a Pod that are needed here; the rest is not decoded.
 #[derive(Deserialize)]
 struct Pod {
+    #[serde(deserialize_with = "needed_metadata")]
     metadata: ObjectMeta,
     #[serde(default)]
     status: Status,
+}
+
+/// Decodes only the metadata that Events need. This runs on Raft's thread, and a pod may have 50,000 annotations.
+fn needed_metadata<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ObjectMeta, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Needed {
+        name: Option<String>,
+        namespace: Option<String>,
+        uid: Option<String>,
+        deletion_timestamp: Option<Time>,
+    }
+    let needed = Needed::deserialize(deserializer)?;
+    Ok(ObjectMeta {
+        name: needed.name,
+        namespace: needed.namespace,
+        uid: needed.uid,
+        deletion_timestamp: needed.deletion_timestamp,
+        ..ObjectMeta::default()
+    })
 }
 
 #[derive(Default, Deserialize)]
@@ -374,5 +395,14 @@ mod tests {
         ];
         let mut entropy = StdRng::seed_from_u64(1);
         assert!(pod_events(&changes, Timestamp::UNIX_EPOCH, &mut entropy).is_empty());
+    }
+
+    #[test]
+    fn annotations_are_not_decoded() {
+        let mut stored = pod(running("a"));
+        stored["metadata"]["annotations"] = json!({"a": "b"});
+        let metadata = Pod::read(&record(&stored)).unwrap().metadata;
+        assert_eq!(metadata.annotations, None);
+        assert_eq!(metadata.uid.as_deref(), Some("u"));
     }
 }
