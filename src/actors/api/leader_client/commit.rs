@@ -93,20 +93,22 @@ impl LeaderClient {
             asked_before: None,
             transactions: with_ids.collect(),
         };
-        if let Committer::ThisNode(term) = committer {
-            commit.term = term;
-            return Ok(self.propose(commit, deadline).await);
-        }
         let mut outcomes = Outcomes::with_capacity(commit.transactions.len());
         for transactions in split_into_calls(take(&mut commit.transactions)) {
             let commit = Commit {
                 transactions,
                 ..commit.clone()
             };
-            outcomes.extend(
-                self.commit_with_retries(commit, planned_at, deadline)
-                    .await?,
-            );
+            // The leader splits its own writes too, because its cache decodes all objects of a call in one step.
+            outcomes.extend(match committer {
+                Committer::ThisNode(term) => {
+                    self.propose(Commit { term, ..commit }, deadline).await
+                }
+                Committer::AnyLeader => {
+                    self.commit_with_retries(commit, planned_at, deadline)
+                        .await?
+                }
+            });
         }
         Ok(outcomes)
     }
