@@ -222,7 +222,7 @@ impl MetricsReader {
         ctx.spawn(read.into_actor(self));
     }
 
-    /// Schedules the next read after `delay`. Replaces an earlier timer, unless that timer ends within [`DEBOUNCE_DELAY`].
+    /// Schedules the next read after `delay`. Replaces an earlier timer, unless it ends within [`DEBOUNCE_DELAY`].
     fn schedule_read(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         if self.is_debouncing {
             return;

@@ -26,9 +26,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
 const CONCURRENT_WRITES_MAX: usize = 8;
 
-/// The memory for all writes that wait for webhooks, in bytes. One key's writes may take 16 MiB, and may wait for minutes.
+/// The memory for all writes that wait for webhooks, in bytes. One key may add 16 MiB, and may wait for minutes.
 const ADMITTING_BYTES_MAX: usize = 64 << 20;
-/// Each key may use this many bytes even beyond [`ADMITTING_BYTES_MAX`], so that a slow webhook does not stop other keys.
+/// Each key may use this many bytes beyond [`ADMITTING_BYTES_MAX`], so that a slow webhook does not stop other keys.
 const KEY_BYTES_MIN: usize = ADMITTING_BYTES_MAX / ADMITTING_KEYS_MAX;
 
 /// Counts the writes that wait for webhooks.
