@@ -40,7 +40,7 @@ use churn::PodChurn;
 use pace::{Pace, Work};
 use rand::RngCore;
 use reconciling::{Reconciled, Round, RoundEnded, work_bytes};
-use writing::AdmissionClient;
+use writing::{AdmissionClient, Admitting};
 
 /// The maximum number of keys reconciled in one round.
 const KEYS_PER_ROUND_MAX: usize = 256;
@@ -114,8 +114,8 @@ struct LeaderState {
     /// Keys that did not fit into the time budget of the last round.
     leftover_keys: VecDeque<(usize, ObjectKey)>,
     in_flight: usize,
-    /// The number of keys that wait for admission webhooks.
-    admitting_keys: usize,
+    /// The writes that wait for admission webhooks.
+    admitting: Admitting,
     /// The controller whose turn is next.
     next_controller: usize,
     events: EventTtl,
@@ -172,7 +172,7 @@ impl ControllerHost {
         }
     }
 
-    /// Sets the worker threads on which the controllers run if there are many objects.
+    /// Sets the worker threads on which the controllers reconcile.
     #[must_use]
     pub fn with_workers(self, workers: Workers) -> Self {
         Self { workers, ..self }
@@ -281,11 +281,10 @@ impl ControllerHost {
             wall: self.clock.wall(),
             seed: self.entropy.next_u64(),
         };
-        let bytes = leading.effort.work_size(work_bytes(&leading.cache), now);
         let (workers, leadership, me) = (self.workers.clone(), self.leadership, ctx.address());
         let run = async move {
             // A panic is caught for each key separately, so no key is lost.
-            let ended = workers.run(bytes, move || round.run()).await;
+            let ended = workers.run(LONG_BYTES_MIN, move || round.run()).await;
             let (done, leftover_keys) = ended.unwrap_or_default();
             me.do_send(RoundEnded {
                 leadership,
@@ -490,7 +489,7 @@ impl Handler<CacheGrew> for ControllerHost {
             reconciling: false,
             leftover_keys: VecDeque::new(),
             in_flight: 0,
-            admitting_keys: 0,
+            admitting: Admitting::default(),
             next_controller: 0,
             events: EventTtl::default(),
             next_sweep: now,
