@@ -15,9 +15,11 @@ mod eval;
 mod functions;
 mod names;
 mod parse;
+mod rights;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod text;
 mod tokens;
 mod value;
 
@@ -26,11 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 pub use super::custom::pattern::Patterns;
-pub use authorizer::{Rights, authorizer};
+pub use authorizer::authorizer;
 pub(super) use duration::duration;
 use eval::Scope;
 use parse::Expression;
-pub use value::{Text, Val};
+pub use rights::Rights;
+pub use text::Text;
+pub use value::Val;
 
 /// Longest expression, in bytes, as in Kubernetes.
 const TEXT_BYTES_MAX: usize = 100 * 1024;

@@ -8,8 +8,10 @@ use std::rc::Rc;
 
 use serde_json::Value;
 
+use super::rights::{Principal, Resource, Rights};
 use super::steps::Steps;
-use super::value::{Text, Val};
+use super::text::Text;
+use super::value::Val;
 use crate::resource::rbac::{Access, Authorizer, Target, User};
 use crate::resource::request::names;
 
@@ -37,38 +39,6 @@ pub(super) const NAMES: [&str; 14] = [
     "subresource",
 ];
 
-/// The user whose rights are checked: the sender of the request, or a ServiceAccount.
-#[derive(Clone, Debug)]
-pub struct Principal<'a> {
-    rules: &'a Authorizer<'a>,
-    account: Option<Rc<User>>,
-}
-
-/// The resource that a check is about.
-#[derive(Clone, Debug)]
-pub struct Resource<'a> {
-    group: Text<'a>,
-    plural: Text<'a>,
-    subresource: Text<'a>,
-    namespace: Text<'a>,
-    name: Text<'a>,
-}
-
-/// The value of `authorizer`, or the result of one of the methods in a chain such as `authorizer.path('/').check('get')`.
-#[derive(Clone, Debug)]
-pub enum Rights<'a> {
-    /// `authorizer`. The second field is the admission request; it is set only if the principal sent that request.
-    Authorizer(Principal<'a>, Option<&'a Value>),
-    /// `authorizer.path('/healthz')`.
-    Path(Principal<'a>, Text<'a>),
-    /// `authorizer.group('apps')`.
-    Group(Principal<'a>, Text<'a>),
-    /// `authorizer.group('apps').resource('deployments')`.
-    Resource(Principal<'a>, Resource<'a>),
-    /// The result of a check: the reason why it is allowed, or `None` if it is denied.
-    Decision(Option<String>),
-}
-
 /// The variable `authorizer`. `request` has the fields of an `AdmissionRequest`.
 pub fn authorizer<'a>(rules: &'a Authorizer<'a>, request: &'a Value) -> Val<'a> {
     let sender = Principal {
@@ -86,35 +56,6 @@ impl Principal<'_> {
 }
 
 impl<'a> Rights<'a> {
-    /// The name of its type.
-    pub(super) fn type_name(&self) -> &'static str {
-        match self {
-            Self::Authorizer(..) => "kubernetes.authorization.Authorizer",
-            Self::Path(..) => "kubernetes.authorization.PathCheck",
-            Self::Group(..) => "kubernetes.authorization.GroupCheck",
-            Self::Resource(..) => "kubernetes.authorization.ResourceCheck",
-            Self::Decision(_) => "kubernetes.authorization.Decision",
-        }
-    }
-
-    /// `authorizer.requestResource`: the resource that the request is about.
-    pub(super) fn field(&self, name: &str) -> Option<Val<'a>> {
-        let Self::Authorizer(principal, Some(request)) = self else {
-            return None;
-        };
-        let text = |value: &'a Value| Text::Borrowed(value.as_str().unwrap_or_default());
-        let requested = &request["requestResource"];
-        let resource = Resource {
-            group: text(&requested["group"]),
-            plural: text(&requested["resource"]),
-            subresource: text(&request["requestSubResource"]),
-            namespace: text(&request["namespace"]),
-            name: text(&request["name"]),
-        };
-        let found = Self::Resource(principal.clone(), resource);
-        (name == "requestResource").then(|| Val::Rights(Rc::new(found)))
-    }
-
     /// Calls the method `name`; `None` if no such method exists for this value and these argument types.
     pub(super) fn call(
         &self,

@@ -7,7 +7,8 @@ use std::rc::Rc;
 use super::functions;
 use super::parse::{Expression, Loop, LoopKind, Operator};
 use super::steps::Steps;
-use super::value::{Text, Val, no_overload};
+use super::text::Text;
+use super::value::{Val, no_overload};
 
 type EvalResult<'a> = Result<Val<'a>, String>;
 

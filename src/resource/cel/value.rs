@@ -1,44 +1,17 @@
 //! [`Val`]: a value in an expression. Values from an object are borrowed, not copied.
 
 use std::cmp::Ordering;
-use std::fmt;
 use std::net::IpAddr;
-use std::ops::Deref;
 use std::rc::Rc;
 
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Number, Value};
 
-use super::authorizer::Rights;
 use super::duration::duration;
+use super::rights::Rights;
 use super::steps::Steps;
+use super::text::Text;
 use crate::resource::schema::quantity::Quantity;
-
-/// A string that is cheap to clone, however long it is.
-#[derive(Clone, Debug)]
-pub enum Text<'a> {
-    /// A string borrowed from the Kubernetes object or from the expression's source.
-    Borrowed(&'a str),
-    /// A string that an expression built.
-    Owned(Rc<str>),
-}
-
-impl Deref for Text<'_> {
-    type Target = str;
-
-    fn deref(&self) -> &str {
-        match self {
-            Self::Borrowed(text) => text,
-            Self::Owned(text) => text,
-        }
-    }
-}
-
-impl fmt::Display for Text<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self)
-    }
-}
 
 /// The maximum [`Val::weight`] of a value that is converted to JSON. The largest Kubernetes object weighs about as much.
 const JSON_WEIGHT_MAX: usize = 200_000;
@@ -193,7 +166,7 @@ impl<'a> Val<'a> {
                 found.map(|(_, value)| value.clone())
             }
             Self::Optional(Some(inner)) => inner.field(name),
-            Self::Rights(rights) => rights.field(name),
+            Self::Rights(rights) => rights.field(name).map(|found| Self::Rights(Rc::new(found))),
             _ => None,
         }
     }

@@ -1,0 +1,70 @@
+//! [`Rights`]: the values of the CEL variable `authorizer`. Their methods are in `authorizer.rs`.
+
+use std::rc::Rc;
+
+use serde_json::Value;
+
+use super::text::Text;
+use crate::resource::rbac::{Authorizer, User};
+
+/// The user whose rights are checked: the sender of the request, or a ServiceAccount.
+#[derive(Clone, Debug)]
+pub struct Principal<'a> {
+    pub(super) rules: &'a Authorizer<'a>,
+    pub(super) account: Option<Rc<User>>,
+}
+
+/// The resource that a check is about.
+#[derive(Clone, Debug)]
+pub struct Resource<'a> {
+    pub(super) group: Text<'a>,
+    pub(super) plural: Text<'a>,
+    pub(super) subresource: Text<'a>,
+    pub(super) namespace: Text<'a>,
+    pub(super) name: Text<'a>,
+}
+
+/// The value of `authorizer`, or the result of one of the methods in a chain such as `authorizer.path('/').check('get')`.
+#[derive(Clone, Debug)]
+pub enum Rights<'a> {
+    /// `authorizer`. The second field is the admission request; it is set only if the principal sent that request.
+    Authorizer(Principal<'a>, Option<&'a Value>),
+    /// `authorizer.path('/healthz')`.
+    Path(Principal<'a>, Text<'a>),
+    /// `authorizer.group('apps')`.
+    Group(Principal<'a>, Text<'a>),
+    /// `authorizer.group('apps').resource('deployments')`.
+    Resource(Principal<'a>, Resource<'a>),
+    /// The result of a check: the reason why it is allowed, or `None` if it is denied.
+    Decision(Option<String>),
+}
+
+impl<'a> Rights<'a> {
+    /// The name of its type.
+    pub(super) fn type_name(&self) -> &'static str {
+        match self {
+            Self::Authorizer(..) => "kubernetes.authorization.Authorizer",
+            Self::Path(..) => "kubernetes.authorization.PathCheck",
+            Self::Group(..) => "kubernetes.authorization.GroupCheck",
+            Self::Resource(..) => "kubernetes.authorization.ResourceCheck",
+            Self::Decision(_) => "kubernetes.authorization.Decision",
+        }
+    }
+
+    /// `authorizer.requestResource`: the resource that the request is about.
+    pub(super) fn field(&self, name: &str) -> Option<Self> {
+        let Self::Authorizer(principal, Some(request)) = self else {
+            return None;
+        };
+        let text = |value: &'a Value| Text::Borrowed(value.as_str().unwrap_or_default());
+        let requested = &request["requestResource"];
+        let resource = Resource {
+            group: text(&requested["group"]),
+            plural: text(&requested["resource"]),
+            subresource: text(&request["requestSubResource"]),
+            namespace: text(&request["namespace"]),
+            name: text(&request["name"]),
+        };
+        (name == "requestResource").then(|| Self::Resource(principal.clone(), resource))
+    }
+}
