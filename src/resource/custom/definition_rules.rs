@@ -20,6 +20,11 @@ const VERSIONS_MAX: usize = 64;
 const COLUMNS_MAX: usize = 64;
 /// The maximum number of fields that selectors may use, as in Kubernetes.
 const SELECTABLE_FIELDS_MAX: usize = 8;
+/// The maximum number of field names in the path of a selectable field or of the subresource `scale`. A write to
+/// `scale` creates one nested object for each name, and the result must stay below `DEPTH_MAX` of `limits.rs`.
+const PATH_FIELDS_MAX: usize = 32;
+/// The maximum length of such a path, in bytes. The path of a selectable field is read for every listed object.
+const PATH_BYTES_MAX: usize = 1_024;
 
 pub(in crate::resource) fn default(object: &mut Value) {
     let names = &mut object["spec"]["names"];
@@ -223,7 +228,9 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
         match non_empty_str(&scale[field]) {
             None if is_required => causes.required(path, ""),
             None => {}
-            Some(text) if is_simple_path(text) && text.starts_with(prefix) => {}
+            Some(text) if is_simple_path(text) && text.starts_with(prefix) => {
+                check_path_length(text, &path, causes);
+            }
             Some(text) => {
                 let detail =
                     format!("should be a json path under {prefix}, without array notation");
@@ -231,6 +238,10 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
             }
         }
     }
+    validate_selectable_fields(version, path, causes);
+}
+
+fn validate_selectable_fields(version: &Value, path: &str, causes: &mut Causes) {
     let fields = version["selectableFields"]
         .as_array()
         .map_or(&[][..], Vec::as_slice);
@@ -243,8 +254,9 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
     }
     for (index, field) in fields.iter().enumerate() {
         let json_path = field["jsonPath"].as_str().unwrap_or_default();
+        let path = format!("{path}.selectableFields[{index}].jsonPath");
+        check_path_length(json_path, &path, causes);
         if !is_simple_path(json_path) {
-            let path = format!("{path}.selectableFields[{index}].jsonPath");
             causes.invalid(path, &field["jsonPath"], "must be a simple path to a field");
         }
     }
@@ -253,6 +265,16 @@ fn validate_json_paths(version: &Value, path: &str, causes: &mut Causes) {
 /// Whether a path consists only of field names.
 fn is_simple_path(path: &str) -> bool {
     path.len() > 1 && path.starts_with('.') && !path.contains(['[', ']', '\\', '*'])
+}
+
+/// Checks the length of `text`, which is a path of field names.
+fn check_path_length(text: &str, path: &str, causes: &mut Causes) {
+    if text.len() > PATH_BYTES_MAX {
+        causes.too_long(path, PATH_BYTES_MAX);
+    } else if text.matches('.').count() > PATH_FIELDS_MAX {
+        let detail = format!("may have at most {PATH_FIELDS_MAX} field names");
+        causes.forbidden(path, &detail);
+    }
 }
 
 pub(in crate::resource) fn validate_update(new: &Value, current: &Value, causes: &mut Causes) {

@@ -174,3 +174,24 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     remove_finalizers.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
     assert_eq!(cluster.send(&remove_finalizers).unwrap().code, 200);
 }
+
+/// A write to `scale` nests the object once for each field name in the path.
+#[test]
+fn a_deep_path_to_the_replicas_is_refused() {
+    let send = |fields: usize| {
+        let mut object = definition(&json!({"type": "object"}));
+        let path = format!(".spec{}", ".a".repeat(fields - 1));
+        let scale = json!({"specReplicasPath": path, "statusReplicasPath": ".status.a"});
+        object["spec"]["versions"][0]["subresources"] = json!({ "scale": scale });
+        Cluster::new().send(&post("customresourcedefinitions", object))
+    };
+    send(32).unwrap();
+    for fields in [33, 100_000] {
+        assert!(
+            send(fields)
+                .unwrap_err()
+                .message
+                .contains("specReplicasPath")
+        );
+    }
+}
