@@ -14,6 +14,9 @@ const SIZE_LIMITS: [usize; 4] = [4 << 10, 16 << 10, 64 << 10, 256 << 10];
 /// The memory limit, in bytes, for all regular expressions of one CustomResourceDefinition, including those in CEL
 /// rules. Most definitions have fewer than ten different expressions.
 const TOTAL_BYTES_MAX: usize = 4 << 20;
+/// After this many invalid expressions, the other expressions of a definition are not compiled. Each attempt takes up
+/// to a millisecond, and an error lists no more causes than this.
+const FAILURES_MAX: usize = 100;
 /// Estimated memory for one instruction of a compiled expression.
 const INSTRUCTION_BYTES: usize = 32;
 
@@ -53,6 +56,8 @@ pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
     /// The memory that all expressions take, in bytes.
     pub(super) bytes: usize,
+    /// The number of expressions that were refused.
+    failures: usize,
 }
 
 impl Patterns {
@@ -70,6 +75,13 @@ impl Patterns {
         if let Some(cached) = self.compiled.get(text) {
             return Ok(cached.clone());
         }
+        if self.failures == FAILURES_MAX {
+            return Err("too many other expressions are invalid".to_owned());
+        }
+        self.compile_new(text).inspect_err(|_| self.failures += 1)
+    }
+
+    fn compile_new(&mut self, text: &str) -> Result<Arc<Pattern>, String> {
         let translated = translate(text);
         let compile_within = |size: &usize| {
             let regex = RegexBuilder::new(&translated).size_limit(*size).build();
@@ -80,7 +92,8 @@ impl Patterns {
             built = built.or_else(|_| compile_within(size));
         }
         let (regex, bytes) = built.map_err(|error| error.to_string())?;
-        self.reserve(bytes)?;
+        // Matching keeps the position of each named group for each instruction. The whole match counts as one group.
+        self.reserve(bytes * regex.captures_len())?;
         let text = text.to_owned();
         let pattern = Arc::new(Pattern {
             text: text.clone(),
@@ -93,7 +106,8 @@ impl Patterns {
 }
 
 /// Translates Go's syntax to the syntax of `regex-lite`. Inside a character class, Go reads `[`, `&&`, `--` and `~~` as
-/// literals, but `regex-lite` needs a backslash before them.
+/// literals, but `regex-lite` needs a backslash before them. Groups without a name become groups that do not capture,
+/// because nothing reads their text, and capturing takes much memory.
 fn translate(text: &str) -> String {
     let mut translated = String::with_capacity(text.len());
     let mut chars = text.chars().peekable();
@@ -103,6 +117,10 @@ fn translate(text: &str) -> String {
             '\\' => {
                 translated.push(c);
                 translated.extend(chars.next());
+                continue;
+            }
+            '(' if !in_class && chars.peek() != Some(&'?') => {
+                translated.push_str("(?:");
                 continue;
             }
             '[' if !in_class => {
@@ -174,5 +192,24 @@ mod tests {
             (0..10_000).find_map(|n| patterns.compile(&format!("a{n}.{{900}}")).err());
         assert!(first_error.is_some_and(|why| why.contains("too much memory")));
         assert!(patterns.bytes <= TOTAL_BYTES_MAX);
+    }
+
+    #[test]
+    fn groups_do_not_multiply_the_memory_for_matching() {
+        let mut patterns = Patterns::default();
+        let unnamed = patterns.compile(&"()".repeat(2_000)).unwrap();
+        assert_eq!(unnamed.regex.captures_len(), 1);
+        assert!(patterns.compile(r"^[(]\((?P<a>b)$").unwrap().matches("((b"));
+        let named: Vec<String> = (0..1_000).map(|n| format!("(?P<g{n}>)")).collect();
+        assert!(patterns.compile(&named.concat()).is_err());
+    }
+
+    #[test]
+    fn nothing_is_compiled_after_many_failures() {
+        let mut patterns = Patterns::default();
+        for _ in 0..FAILURES_MAX {
+            assert!(patterns.compile("(").is_err());
+        }
+        assert!(patterns.compile("a").is_err());
     }
 }
