@@ -12,6 +12,8 @@ use crate::resource::validate::Causes;
 /// How many evaluation steps all rules together may take for one object (about 0.3 s). Kubernetes estimates the cost of
 /// a rule when the CustomResourceDefinition is written. Kagero counts the steps while the rule runs.
 const STEPS_MAX: usize = 5_000_000;
+/// Writing this many bytes of an error message counts as one step.
+const STEP_BYTES: usize = 4;
 
 /// Adds a cause for each violated rule. `before` is the object before the update. As in Kubernetes, an unchanged value
 /// is checked only by transition rules, which are the rules that use `oldSelf`.
@@ -21,6 +23,7 @@ pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, cau
         path: String::new(),
         steps_left: STEPS_MAX,
         is_unchanged: false,
+        has_stopped: false,
     };
     checker.check_value(object, before, schema);
 }
@@ -31,6 +34,8 @@ struct Checker<'a> {
     steps_left: usize,
     /// Whether the value at `path`, or a value that contains it, is unchanged.
     is_unchanged: bool,
+    /// Whether a rule has failed and no steps are left. No more rules are checked then.
+    has_stopped: bool,
 }
 
 impl Checker<'_> {
@@ -52,7 +57,7 @@ impl Checker<'_> {
     }
 
     fn check_value(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
-        if !schema.has_expressions || value.is_null() {
+        if !schema.has_expressions || value.is_null() || self.has_stopped {
             return;
         }
         self.is_unchanged = self.is_unchanged || before == Some(value);
@@ -62,6 +67,9 @@ impl Checker<'_> {
             }
             if let Some(message) = rule.check(value, before, &mut self.steps_left) {
                 self.report(rule, value, &message);
+                if self.has_stopped {
+                    return;
+                }
             }
         }
         match value {
@@ -90,6 +98,9 @@ impl Checker<'_> {
 
     fn report(&mut self, rule: &Rule, value: &Value, message: &str) {
         let field = format!("{}{}", self.path, rule.field);
+        let steps = (field.len() + message.len()) / STEP_BYTES;
+        self.steps_left = self.steps_left.saturating_sub(steps);
+        self.has_stopped = self.steps_left == 0;
         let field = field.trim_start_matches('.');
         match rule.reason.as_str() {
             "FieldValueRequired" => self.causes.required(field, message),

@@ -98,3 +98,17 @@ fn only_nullable_items_may_be_null() {
         ["spec[1]"]
     );
 }
+
+#[test]
+fn long_error_messages_use_up_the_steps_of_a_validation() {
+    let long = "x".repeat(1_000_000);
+    let rule = json!({"rule": "false", "message": long});
+    for item in [
+        json!({"type": "integer", "enum": [long]}),
+        json!({"type": "integer", "x-kubernetes-validations": [rule]}),
+    ] {
+        let list = json!({"type": "array", "items": item});
+        let errors = invalid_fields(&list, Value::Null, json!(vec![0; 60]));
+        assert!((1..30).contains(&errors.len()), "{}", errors.len());
+    }
+}

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::structure::{Ownership, Rules, Schema, Type};
 use crate::resource::cel;
 use crate::resource::request::names;
+use crate::resource::schema::json::min_encoded_bytes;
 use crate::resource::schema::quantity::Quantity;
 use crate::resource::schema::strict::{self, ProblemKind};
 use crate::resource::validate::Causes;
@@ -17,6 +18,8 @@ use crate::resource::validate::Causes;
 const STEPS_MAX: usize = 20_000_000;
 /// The number of steps that are counted for each `enum` value that an error message lists.
 const STEPS_PER_ENUM_VALUE: usize = 100;
+/// Reading or copying this many bytes counts as one step. Each byte of an error message counts as a whole step.
+const STEP_BYTES: usize = 16;
 
 /// Adds a cause for each schema violation. `before` is the object before the update; unchanged values are not checked.
 pub(super) fn check(object: &Value, before: Option<&Value>, schema: &Schema, causes: &mut Causes) {
@@ -74,6 +77,7 @@ impl Checker<'_> {
     fn check_children(&mut self, value: &Value, before: Option<&Value>, schema: &Schema) {
         match value {
             Value::Object(members) => {
+                self.steps += members.len();
                 for (name, value) in members {
                     // The object's own metadata is validated elsewhere, in the same way for all kinds.
                     let is_root_metadata = self.path.is_empty() && name == "metadata";
@@ -107,22 +111,39 @@ impl Checker<'_> {
         let found = type_name(value);
         let path = &self.path;
         let detail = format!("{path} in body must be of type {expected}: {found:?}");
+        self.steps += detail.len();
         self.causes.invalid_type(path, &found.into(), &detail);
     }
 
     fn invalid(&mut self, value: &Value, problem: &str) {
-        let path = &self.path;
-        let detail = format!("{path} in body {problem}");
-        self.causes.invalid(path, value, &detail);
+        let detail = format!("{} in body {problem}", self.path);
+        self.report(value, &detail);
+    }
+
+    /// Adds a cause that quotes the value.
+    fn report(&mut self, value: &Value, detail: &str) {
+        self.steps += min_encoded_bytes(value) + detail.len();
+        self.causes.invalid(&self.path, value, detail);
+    }
+
+    /// Checks that the value is one of the values of `enum`.
+    fn check_allowed(&mut self, value: &Value, allowed: &[Value]) {
+        let bytes = min_encoded_bytes(value);
+        self.steps += allowed.len() * (1 + bytes / STEP_BYTES);
+        if self.steps > STEPS_MAX || allowed.contains(value) {
+            return;
+        }
+        let allowed: Vec<String> = allowed.iter().map(unquoted).collect();
+        let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
+        let steps = allowed.iter().map(|text| STEPS_PER_ENUM_VALUE + text.len());
+        self.steps += bytes + steps.sum::<usize>();
+        self.causes.not_supported(&self.path, value, &allowed);
     }
 
     fn check_rules(&mut self, value: &Value, rules: &Rules) {
-        self.steps += rules.allowed.len() + rules.required.len();
-        if !rules.allowed.is_empty() && !rules.allowed.contains(value) {
-            self.steps += rules.allowed.len() * STEPS_PER_ENUM_VALUE;
-            let allowed: Vec<String> = rules.allowed.iter().map(unquoted).collect();
-            let allowed: Vec<&str> = allowed.iter().map(String::as_str).collect();
-            self.causes.not_supported(&self.path, value, &allowed);
+        self.steps += rules.required.len() + self.path.len() / STEP_BYTES;
+        if !rules.allowed.is_empty() {
+            self.check_allowed(value, &rules.allowed);
         }
         match value {
             Value::String(text) => self.check_string(text, value, rules),
@@ -145,6 +166,7 @@ impl Checker<'_> {
             Value::Object(members) => {
                 for name in &rules.required {
                     if !members.contains_key(name) {
+                        self.steps += (self.path.len() + name.len()) / STEP_BYTES;
                         let dot = if self.path.is_empty() { "" } else { "." };
                         self.causes
                             .required(format!("{}{dot}{name}", self.path), "");
@@ -168,6 +190,7 @@ impl Checker<'_> {
     }
 
     fn check_string(&mut self, text: &str, value: &Value, rules: &Rules) {
+        self.steps += text.len() / STEP_BYTES;
         let (min, max) = rules.length;
         if min.is_some() || max.is_some() {
             let chars = text.chars().count() as u64;
@@ -231,7 +254,7 @@ impl Checker<'_> {
                 .any(|schema| self.is_valid(value, schema))
         {
             let detail = format!("{path:?} must validate at least one schema (anyOf)");
-            self.causes.invalid(&path, value, &detail);
+            self.report(value, &detail);
         }
         if !rules.one_of.is_empty() {
             let valid_count = rules
@@ -244,14 +267,14 @@ impl Checker<'_> {
                 let detail = format!(
                     "{path:?} must validate one and only one schema (oneOf). Found {found} valid"
                 );
-                self.causes.invalid(&path, value, &detail);
+                self.report(value, &detail);
             }
         }
         if let Some(not) = &rules.not
             && self.is_valid(value, not)
         {
             let detail = format!("{path:?} must not validate the schema (not)");
-            self.causes.invalid(&path, value, &detail);
+            self.report(value, &detail);
         }
     }
 
