@@ -153,14 +153,11 @@ async fn load_schema(context: &Context, kind: &AnyKind) -> Result<(), Status> {
         && !resource.is_ready()
     {
         let resource = resource.clone();
-        let parse_schema = move || {
-            resource.schema();
-        };
-        context
-            .state
-            .workers
-            .run(LONG_BYTES_MIN, parse_schema)
-            .await?;
+        let load = move || resource.load_schema();
+        if !context.state.workers.run(LONG_BYTES_MIN, load).await? {
+            let message = "the schemas of the custom resources that clients of this node watch take too much memory";
+            return Err(Status::too_many_requests(message, 1));
+        }
     }
     Ok(())
 }

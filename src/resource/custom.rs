@@ -10,6 +10,7 @@
 mod coerce;
 mod columns;
 mod conversion;
+mod cost;
 mod definition;
 pub(in crate::resource) mod definition_rules;
 mod expressions;
@@ -23,7 +24,7 @@ mod tests;
 mod values;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
@@ -35,8 +36,8 @@ use super::validate::Causes;
 use crate::store::{Revision, View};
 use columns::cells;
 use conversion::Converted;
-use definition::expressions_bytes;
 pub(super) use definition::rank;
+use definition::schemas_bytes;
 pub use definition::{Definition, Version};
 pub use rivals::Names;
 use structure::Schema;
@@ -44,10 +45,13 @@ use structure::Schema;
 /// The start of the store keys of all CRDs.
 pub const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8s.io/";
 
-/// The size limit of the cache of parsed CRDs. The size of a CRD is counted as the bytes of its JSON, regular
-/// expressions and CEL rules. The real memory use is up to five times as large. Most CRDs have about 20 KB, and those
-/// of the largest operators have 0.5 MB.
-const CACHE_BYTES_MAX: usize = 16 << 20;
+/// The size limit of the cache of parsed CRDs. The size of a CRD is counted as the bytes of its JSON and of its parsed
+/// schemas. Most CRDs have about 20 KB of JSON, and those of the largest operators have 0.5 MB. CRDs that a request or
+/// a watch still uses do not count, because evicting them would free no memory.
+const CACHE_BYTES_MAX: usize = 32 << 20;
+/// If all parsed schemas take this many bytes, no client's request may parse another one. Each watch keeps the schemas
+/// that it started with. Two thousand typical definitions take less than half of this.
+const SCHEMAS_BYTES_MAX: usize = 384 << 20;
 
 /// The most recently used CRDs in parsed form, by name. The cache cannot return stale data, because an entry is used
 /// only if the stored JSON is still the JSON that the entry was parsed from.
@@ -63,43 +67,68 @@ struct DefinitionCache {
     definitions: BTreeMap<String, (u64, Arc<Definition>)>,
 }
 
+impl DefinitionCache {
+    /// The definition that was parsed from exactly this JSON.
+    fn get(&mut self, name: &str, source: &Bytes) -> Option<Arc<Definition>> {
+        self.clock += 1;
+        let (last_used, definition) = self.definitions.get_mut(name)?;
+        *last_used = self.clock;
+        definition.is_from(source).then(|| definition.clone())
+    }
+
+    /// Removes and returns the least recently used definitions that nothing else uses, until the rest of them take no
+    /// more than `bytes_max`.
+    fn evict(&mut self, bytes_max: usize) -> Vec<Arc<Definition>> {
+        let all = self.definitions.iter();
+        let unused = all.filter(|(_, (_, definition))| Arc::strong_count(definition) == 1);
+        let mut unused: Vec<_> = unused
+            .map(|(name, (last_used, definition))| (*last_used, definition.bytes(), name))
+            .collect();
+        let mut total: usize = unused.iter().map(|(_, bytes, _)| bytes).sum();
+        if total <= bytes_max {
+            return Vec::new();
+        }
+        unused.sort_unstable();
+        let mut names = Vec::new();
+        for (_, bytes, name) in unused {
+            if total <= bytes_max {
+                break;
+            }
+            total -= bytes;
+            names.push(name.clone());
+        }
+        let removed = names
+            .iter()
+            .filter_map(|name| self.definitions.remove(name));
+        removed.map(|(_, definition)| definition).collect()
+    }
+}
+
+/// Locks the cache. Raft's thread uses it too, so no definition is parsed or dropped while it is locked.
+fn cache() -> MutexGuard<'static, DefinitionCache> {
+    CACHE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 /// Parses a stored CRD, or takes it from the cache; `None` if it cannot be parsed.
 pub fn read(name: &str, source: &Bytes) -> Option<Arc<Definition>> {
-    let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
-    cache.clock += 1;
-    let now = cache.clock;
-    if let Some((last_used, existing)) = cache.definitions.get_mut(name)
-        && existing.is_from(source)
-    {
-        *last_used = now;
-        let definition = existing.clone();
-        // Schemas are parsed lazily, after their definition was cached, so the cache may have grown since.
-        if expressions_bytes() > CACHE_BYTES_MAX {
-            evict_oldest(&mut cache.definitions);
-        }
-        return Some(definition);
+    let cached = cache().get(name, source);
+    if cached.is_some() {
+        return cached;
     }
     let definition = Arc::new(Definition::read(source).ok()?);
-    let definitions = &mut cache.definitions;
-    definitions.insert(name.to_owned(), (now, definition.clone()));
-    evict_oldest(definitions);
+    let replaced = {
+        let mut locked = cache();
+        let entry = (locked.clock, definition.clone());
+        locked.definitions.insert(name.to_owned(), entry)
+    };
+    drop(replaced);
+    shrink_cache();
     Some(definition)
 }
 
-/// Evicts the least recently used definitions, until the rest take no more than [`CACHE_BYTES_MAX`].
-fn evict_oldest(definitions: &mut BTreeMap<String, (u64, Arc<Definition>)>) {
-    let mut bytes: usize = definitions.values().map(|(_, d)| d.bytes()).sum();
-    while bytes > CACHE_BYTES_MAX {
-        let oldest = definitions
-            .iter()
-            .min_by_key(|(_, (last_used, _))| *last_used);
-        let Some(name) = oldest.map(|(name, _)| name.clone()) else {
-            break;
-        };
-        if let Some((_, removed)) = definitions.remove(&name) {
-            bytes = bytes.saturating_sub(removed.bytes());
-        }
-    }
+fn shrink_cache() {
+    let evicted = cache().evict(CACHE_BYTES_MAX);
+    drop(evicted);
 }
 
 /// Finds a custom resource by the parts of its URL. The version "" means the storage version.
@@ -208,6 +237,18 @@ impl Resource {
     /// Whether the schema is already parsed. Parsing takes long, so it must not happen on the thread that Raft uses.
     pub fn is_ready(&self) -> bool {
         self.definition.has_schemas()
+    }
+
+    /// Parses the schema for a client's request. Returns false, and does not parse it, if the schemas that are in use
+    /// take too much memory.
+    pub fn load_schema(&self) -> bool {
+        // The cache has grown by the schemas that were parsed since the last call.
+        shrink_cache();
+        let has_room = schemas_bytes() < SCHEMAS_BYTES_MAX;
+        if has_room {
+            self.schema();
+        }
+        has_room
     }
 
     /// The schema as the original JSON from the definition, including descriptions.

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::columns::Column;
 use super::conversion::Converter;
+use super::cost;
 use super::json_path::JsonPath;
 use super::rivals;
 use super::structure::{Schema, SchemaParser};
@@ -49,25 +50,24 @@ pub struct Definition {
     fingerprint: OnceLock<u64>,
 }
 
-/// The memory that the regular expressions and rules of all schemas take, in bytes.
-static EXPRESSIONS_BYTES: AtomicUsize = AtomicUsize::new(0);
+static SCHEMAS_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// The memory that the regular expressions and CEL rules of all parsed schemas take, in bytes.
-pub(super) fn expressions_bytes() -> usize {
-    EXPRESSIONS_BYTES.load(Ordering::Relaxed)
+/// The memory that all parsed schemas and their definitions take, in bytes.
+pub(super) fn schemas_bytes() -> usize {
+    SCHEMAS_BYTES.load(Ordering::Relaxed)
 }
 
 /// The schema of each version.
 #[derive(Debug)]
 struct Schemas {
     all: Vec<Schema>,
-    /// The memory that their regular expressions and rules take.
+    /// The memory that they and the definition's JSON take.
     bytes: usize,
 }
 
 impl Drop for Schemas {
     fn drop(&mut self) {
-        EXPRESSIONS_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
+        SCHEMAS_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -250,9 +250,11 @@ impl Definition {
         rivals::Names::new(names.map(String::as_str), short)
     }
 
-    /// The size of the definition's JSON, plus the memory of its regular expressions and CEL rules once they are parsed.
+    /// The size of the definition's JSON, plus the memory of its schemas once they are parsed.
     pub(super) fn bytes(&self) -> usize {
-        self.source.len() + self.schemas.get().map_or(0, |schemas| schemas.bytes)
+        self.schemas
+            .get()
+            .map_or(self.source.len(), |schemas| schemas.bytes)
     }
 
     /// Whether its schemas are already parsed.
@@ -296,9 +298,10 @@ impl Definition {
                 let schema = &object["spec"]["versions"][at]["schema"]["openAPIV3Schema"];
                 parser.parse_root(schema, "")
             };
-            let all = (0..self.versions.len()).map(schema).collect();
-            let bytes = parser.patterns.bytes;
-            EXPRESSIONS_BYTES.fetch_add(bytes, Ordering::Relaxed);
+            let all: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
+            let memory_bytes: usize = all.iter().map(cost::memory_bytes).sum();
+            let bytes = self.source.len() + parser.patterns.bytes + memory_bytes;
+            SCHEMAS_BYTES.fetch_add(bytes, Ordering::Relaxed);
             Schemas { all, bytes }
         });
         &schemas.all

@@ -4,19 +4,24 @@ use serde_json::json;
 
 use super::*;
 
-/// The fields that have errors when `spec` changes from `before` to `after`. If `before` is null, the object is new.
-fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
+/// A resource whose field `spec` has this schema.
+fn with_spec(schema: &Value) -> Resource {
     let schema = json!({"type": "object", "properties": {"spec": schema}});
     let version = json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": schema}});
     let names = json!({"kind": "Frog", "plural": "frogs"});
     let spec =
         json!({"group": "example.com", "scope": "Cluster", "names": names, "versions": [version]});
     let source = json!({"metadata": {"name": "frogs.example.com"}, "spec": spec});
-    let resource = Resource {
+    Resource {
         definition: Arc::new(Definition::read(&source.to_string().into()).unwrap()),
         version_index: 0,
         converted: Converted::default(),
-    };
+    }
+}
+
+/// The fields that have errors when `spec` changes from `before` to `after`. If `before` is null, the object is new.
+fn invalid_fields(schema: &Value, before: Value, after: Value) -> Vec<String> {
+    let resource = with_spec(schema);
     let before = (!before.is_null()).then(|| json!({ "spec": before }));
     let mut causes = Causes::default();
     resource.validate(&json!({ "spec": after }), before.as_ref(), &mut causes);
@@ -111,4 +116,23 @@ fn long_error_messages_use_up_the_steps_of_a_validation() {
         let errors = invalid_fields(&list, Value::Null, json!(vec![0; 60]));
         assert!((1..30).contains(&errors.len()), "{}", errors.len());
     }
+}
+
+#[test]
+fn the_cache_counts_the_memory_of_schemas_and_keeps_those_in_use() {
+    let schema = json!({"type": "object", "enum": vec![json!({"": 0}); 1_000]});
+    let mut cache = DefinitionCache {
+        clock: 0,
+        definitions: BTreeMap::new(),
+    };
+    for (last_used, name) in [(1, "watched"), (2, "old"), (3, "new")] {
+        let resource = with_spec(&schema);
+        assert!(resource.load_schema());
+        let entry = (last_used, resource.definition);
+        cache.definitions.insert(name.to_owned(), entry);
+    }
+    let watched = cache.definitions["watched"].1.clone();
+    assert!(watched.source().len() < 10_000);
+    assert_eq!(cache.evict(1_000_000).len(), 1);
+    assert_eq!(Vec::from_iter(cache.definitions.keys()), ["new", "watched"]);
 }
