@@ -13,7 +13,6 @@ use serde_json::Value;
 use super::columns::Column;
 use super::conversion::Converter;
 use super::cost;
-use super::json_path::JsonPath;
 use super::rivals;
 use super::structure::{Schema, SchemaParser};
 use crate::resource::fnv;
@@ -336,13 +335,13 @@ pub(in crate::resource) fn rank(version: &str) -> (u8, i64, i64, String) {
 impl Version {
     fn of(spec: VersionSpec, group: &str, kind: &str) -> Self {
         let column = |column: ColumnSpec| Column {
-            path: JsonPath::parse(&column.json_path).unwrap_or_default(),
             description: if column.description.is_empty() {
                 let path = &column.json_path;
                 format!("Custom resource definition column (in JSONPath format): {path}")
             } else {
                 column.description
             },
+            path: column.json_path,
             name: column.name,
             type_: column.type_,
             format: column.format,
