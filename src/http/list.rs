@@ -317,13 +317,13 @@ impl Writer {
         }
     }
 
-    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items and their total length.
+    /// Takes the next items, about [`CHUNK_BYTES`] in total. Returns the items and the work of decoding them.
     fn next_items(&mut self) -> (Vec<Item>, usize) {
         let (mut items, mut bytes) = (Vec::new(), 0);
         while bytes < CHUNK_BYTES
             && let Some(item) = self.items.next()
         {
-            bytes += item.1.len();
+            bytes += self.renderer.kind().read_bytes(item.1.len());
             items.push(item);
         }
         (items, bytes)

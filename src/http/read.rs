@@ -29,7 +29,7 @@ pub(super) async fn get(call: &Call) -> Result<HttpResponse, Status> {
     let renderer = Renderer::new(&call.path.kind, form, &call.query)?;
     let (value, revision) = (record.value.clone(), record.mod_revision);
     let work_bytes = if renderer.needs_decoding() {
-        value.len()
+        call.path.kind.read_bytes(value.len())
     } else {
         0
     };
@@ -61,9 +61,10 @@ pub(super) fn revision(query: &Query) -> Result<Option<Revision>, Status> {
 pub(super) async fn decode(call: &Call, record: &Record) -> Result<Value, Status> {
     let (value, revision) = (record.value.clone(), record.mod_revision);
     let kind = call.path.kind.clone();
+    let work_bytes = kind.read_bytes(value.len());
     let decode = move || render::decode(&kind, &value, revision);
     let workers = &call.context.state.workers;
-    Ok(workers.run(record.value.len(), decode).await?)
+    Ok(workers.run(work_bytes, decode).await?)
 }
 
 /// Finds the record of a named object.

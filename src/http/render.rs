@@ -38,6 +38,11 @@ impl Renderer {
         })
     }
 
+    /// The kind of the objects.
+    pub(super) fn kind(&self) -> &AnyKind {
+        &self.kind
+    }
+
     /// Whether objects must be decoded, which takes about 100 times as long as copying them.
     pub(super) fn needs_decoding(&self) -> bool {
         let is_served_as_stored = match &self.kind {

@@ -98,7 +98,7 @@ impl Selection {
             }
             records += 1;
             bytes += if should_count_bytes {
-                record.value.len()
+                self.kind.read_bytes(record.value.len())
             } else {
                 0
             };

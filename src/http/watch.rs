@@ -462,14 +462,18 @@ impl Watcher {
             && let Some(event) = self.pending.pop()
         {
             if event.revision > self.after {
-                bytes += value_bytes(&event);
+                bytes += self
+                    .encoder
+                    .selection
+                    .kind()
+                    .read_bytes(value_bytes(&event));
                 events.push(event);
             }
         }
         self.put_events(events, bytes, out).await
     }
 
-    /// Adds changes. `bytes` is the total length of their values.
+    /// Adds changes. `bytes` is the work of decoding their values.
     async fn put_events(
         &mut self,
         events: Vec<Event>,

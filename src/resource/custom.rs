@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 
-use super::limits::Exceeded;
+use super::limits::{BODY_BYTES_MAX, Exceeded};
 use super::schema::document;
 use super::schema::json::remove;
 use super::validate::Causes;
@@ -52,6 +52,9 @@ const CACHE_BYTES_MAX: usize = 32 << 20;
 /// If all parsed schemas take this many bytes, no client's request may parse another one. Each watch keeps the schemas
 /// that it started with. Two thousand typical definitions take less than half of this.
 const SCHEMAS_BYTES_MAX: usize = 384 << 20;
+/// Defaults that make an object up to this many times larger do not count as work. The estimate is the worst case, and
+/// real objects grow far less. Without this, lists of real objects would be rendered in tiny batches.
+const GROWTH_IGNORED: usize = 32;
 
 /// The most recently used CRDs in parsed form, by name. The cache cannot return stale data, because an entry is used
 /// only if the stored JSON is still the JSON that the entry was parsed from.
@@ -267,6 +270,15 @@ impl Resource {
     /// The cells of an object's table row.
     pub fn cells(&self, object: &Value, now: jiff::Timestamp) -> Vec<Value> {
         cells(&self.version().columns, object, now)
+    }
+
+    /// The work of showing a stored object of this length to a client, in bytes. Defaults can make an object of a
+    /// hundred bytes as large as the largest object.
+    pub fn read_bytes(&self, stored_bytes: usize) -> usize {
+        let factor = 1 + self.definition.growth() / GROWTH_IGNORED;
+        let columns = self.version().columns.iter();
+        let paths_bytes: usize = columns.map(|column| column.path.len()).sum();
+        stored_bytes.saturating_mul(factor).min(BODY_BYTES_MAX) + paths_bytes
     }
 
     /// Converts a stored object to what clients of this version see. Adds defaults that the schema has gained since

@@ -138,9 +138,9 @@ impl Budget {
         self.values == 0 || self.bytes == 0
     }
 
-    fn charge(&mut self, value: &Value) {
+    fn charge(&mut self, name: &str, value: &Value) {
         self.values = self.values.saturating_sub(count_values(value));
-        self.bytes = self.bytes.saturating_sub(text_bytes(value));
+        self.bytes = self.bytes.saturating_sub(name.len() + text_bytes(value));
     }
 
     fn add_defaults(&mut self, value: &mut Value, schema: &Schema) {
@@ -154,7 +154,7 @@ impl Budget {
                         && !members.contains_key(&**name)
                         && !self.is_exhausted()
                     {
-                        self.charge(default);
+                        self.charge(name, default);
                         members.insert(name.to_string(), (**default).clone());
                     }
                 }
@@ -184,12 +184,16 @@ fn count_values(value: &Value) -> usize {
     }
 }
 
-/// The total length of all strings in a value. This needs its own limit, because [`VALUES_MAX`] only counts values.
+/// The total length of all strings and field names in a value. This needs its own limit, because [`VALUES_MAX`] only
+/// counts values.
 fn text_bytes(value: &Value) -> usize {
     match value {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(text_bytes).sum(),
-        Value::Object(members) => members.values().map(text_bytes).sum(),
+        Value::Object(members) => members
+            .iter()
+            .map(|(name, member)| name.len() + text_bytes(member))
+            .sum(),
         _ => 0,
     }
 }

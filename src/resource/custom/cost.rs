@@ -1,8 +1,9 @@
-//! Estimates what a parsed [`Schema`] costs.
+//! Estimates what a parsed [`Schema`] costs: its memory, and how much its defaults add to objects.
 
 use serde_json::Value;
 
 use super::structure::{Rules, Schema};
+use crate::resource::schema::json::min_encoded_bytes;
 
 /// The memory of a JSON object with few members, in bytes. Its B-tree node always has room for eleven members.
 const OBJECT_BYTES: usize = 640;
@@ -36,4 +37,36 @@ fn value_bytes(value: &Value) -> usize {
         _ => 0,
     };
     size_of::<Value>() + content_bytes
+}
+
+/// Sets `defaults_bytes` in a schema and in all schemas below it. Returns the most bytes that defaults can add for each
+/// byte of a stored object.
+pub(super) fn measure_defaults(schema: &mut Schema) -> usize {
+    let properties = schema.properties.iter_mut().map(|(_, property)| property);
+    let children = properties
+        .chain(schema.items.as_deref_mut())
+        .chain(schema.additional.as_deref_mut());
+    let growth = children.map(measure_defaults).max().unwrap_or(0);
+    let defaults = schema.properties.iter().filter_map(|(name, property)| {
+        let default = property.default.as_deref()?;
+        let bytes = name.len() + r#""":,"#.len() + min_encoded_bytes(default);
+        Some(bytes.saturating_add(added_bytes(default, property)))
+    });
+    schema.defaults_bytes = defaults.fold(0, usize::saturating_add);
+    growth.max(schema.defaults_bytes / "{}".len())
+}
+
+/// The most bytes that defaults add to a value.
+fn added_bytes(value: &Value, schema: &Schema) -> usize {
+    match (value, schema.items.as_deref()) {
+        (Value::Object(members), _) => members
+            .iter()
+            .filter_map(|(name, member)| Some(added_bytes(member, schema.member(name)?)))
+            .fold(schema.defaults_bytes, usize::saturating_add),
+        (Value::Array(items), Some(item_schema)) => items
+            .iter()
+            .map(|item| added_bytes(item, item_schema))
+            .fold(0, usize::saturating_add),
+        _ => 0,
+    }
 }

@@ -62,6 +62,8 @@ struct Schemas {
     all: Vec<Schema>,
     /// The memory that they and the definition's JSON take.
     bytes: usize,
+    /// The most bytes that their defaults can add for each byte of a stored object.
+    growth: usize,
 }
 
 impl Drop for Schemas {
@@ -290,20 +292,33 @@ impl Definition {
 
     /// The schema of each version.
     pub(super) fn schemas(&self) -> &[Schema] {
-        let schemas = self.schemas.get_or_init(|| {
+        &self.parsed_schemas().all
+    }
+
+    /// The most bytes that defaults can add for each byte of a stored object.
+    pub(super) fn growth(&self) -> usize {
+        self.parsed_schemas().growth
+    }
+
+    fn parsed_schemas(&self) -> &Schemas {
+        self.schemas.get_or_init(|| {
             let object: Value = serde_json::from_slice(&self.source).unwrap_or_default();
             let mut parser = SchemaParser::default();
             let schema = |at| {
                 let schema = &object["spec"]["versions"][at]["schema"]["openAPIV3Schema"];
                 parser.parse_root(schema, "")
             };
-            let all: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
+            let mut all: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
+            let growth = all
+                .iter_mut()
+                .map(cost::measure_defaults)
+                .max()
+                .unwrap_or(0);
             let memory_bytes: usize = all.iter().map(cost::memory_bytes).sum();
             let bytes = self.source.len() + parser.patterns.bytes + memory_bytes;
             SCHEMAS_BYTES.fetch_add(bytes, Ordering::Relaxed);
-            Schemas { all, bytes }
-        });
-        &schemas.all
+            Schemas { all, bytes, growth }
+        })
     }
 }
 

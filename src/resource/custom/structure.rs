@@ -45,6 +45,8 @@ pub struct Schema {
     pub(in crate::resource) default: Option<Box<Value>>,
     /// The indexes of the properties that have a default.
     pub(super) defaults: Box<[usize]>,
+    /// About how many bytes these defaults add to an empty object. `cost.rs` sets it.
+    pub(super) defaults_bytes: usize,
     /// Whether any nested schema has a default.
     pub(super) has_defaults: bool,
     pub(in crate::resource) ownership: Ownership,

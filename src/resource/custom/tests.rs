@@ -136,3 +136,18 @@ fn the_cache_counts_the_memory_of_schemas_and_keeps_those_in_use() {
     assert_eq!(cache.evict(1_000_000).len(), 1);
     assert_eq!(Vec::from_iter(cache.definitions.keys()), ["new", "watched"]);
 }
+
+#[test]
+fn large_defaults_count_as_work_for_reads() {
+    let list_with_default = |name: &str| {
+        let item =
+            json!({"type": "object", "properties": {name: {"type": "integer", "default": 0}}});
+        with_spec(&json!({"type": "array", "items": item}))
+    };
+    assert!(list_with_default("port").read_bytes(3_000) < 3_100);
+    let resource = list_with_default(&"x".repeat(1_000));
+    assert!(resource.read_bytes(3_000) > 32 << 10);
+    let mut object = json!({"spec": vec![json!({}); 10_000]});
+    resource.convert_for_client(&mut object);
+    assert!(object.to_string().len() < 2 * BODY_BYTES_MAX);
+}

@@ -40,6 +40,14 @@ impl AnyKind {
         built_in.or_else(custom)
     }
 
+    /// The work of decoding a stored value of this length for a client, in bytes.
+    pub fn read_bytes(&self, stored_bytes: usize) -> usize {
+        match self {
+            Self::BuiltIn(_) => stored_bytes,
+            Self::Custom(resource) => resource.read_bytes(stored_bytes),
+        }
+    }
+
     /// Its row.
     pub fn row(&self) -> Row<'_> {
         match self {
