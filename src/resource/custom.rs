@@ -193,6 +193,13 @@ pub fn definitions_in_group<'a>(
     stored_definitions(view, Some(group)).filter_map(|(name, text)| Some((name, read(name, text)?)))
 }
 
+/// The number of versions in all definitions except the one with this name.
+pub(super) fn count_other_versions(view: &View, own_name: &str) -> usize {
+    let others = stored_definitions(view, None).filter(|(name, _)| *name != own_name);
+    let counts = others.filter_map(|(name, text)| Some(read(name, text)?.versions.len()));
+    counts.sum()
+}
+
 /// All served versions of the custom resources in a group, or in all groups. The result is ordered by group.
 pub fn all(view: &View, group: Option<&str>) -> Vec<Resource> {
     let definitions = stored_definitions(view, group).filter_map(|(name, text)| {

@@ -9,7 +9,7 @@ pub mod extensions;
 pub mod measured;
 pub mod openapi;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
@@ -233,13 +233,10 @@ fn by_group(rows: Vec<Row<'_>>) -> Vec<(&str, Vec<Row<'_>>)> {
 
 /// A group's versions, the preferred one first.
 fn versions<'a>(rows: &[Row<'a>], group: &str) -> Vec<&'a str> {
-    let mut versions = Vec::new();
-    for kind in rows.iter().filter(|kind| kind.group == group) {
-        if !versions.contains(&kind.version) {
-            versions.push(kind.version);
-        }
-    }
-    versions.sort_by_key(|version| rank(version));
+    let in_group = rows.iter().filter(|kind| kind.group == group);
+    let versions: BTreeSet<&str> = in_group.map(|kind| kind.version).collect();
+    let mut versions = Vec::from_iter(versions);
+    versions.sort_by_cached_key(|version| rank(version));
     versions
 }
 

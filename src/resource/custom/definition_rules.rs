@@ -16,6 +16,9 @@ use crate::resource::validate::{Causes, check_name};
 const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 /// The maximum number of versions in one definition. The largest known operators define five versions.
 const VERSIONS_MAX: usize = 64;
+/// The maximum number of short names, and also of categories. Discovery repeats them for each version, and each short
+/// name is compared with all names in the API group. Real definitions have up to five.
+const ALIASES_MAX: usize = 16;
 /// The maximum number of table columns. Each column's path is evaluated for every object that is shown.
 const COLUMNS_MAX: usize = 64;
 /// The maximum number of fields that selectors may use, as in Kubernetes.
@@ -137,6 +140,10 @@ fn validate_names(names: &Value, causes: &mut Causes) {
         }
     }
     for field in ["shortNames", "categories"] {
+        let count = names[field].as_array().map_or(0, Vec::len);
+        if count > ALIASES_MAX {
+            causes.too_many(format!("spec.names.{field}"), count, ALIASES_MAX as u64);
+        }
         for (index, name) in names[field].as_array().into_iter().flatten().enumerate() {
             let path = format!("spec.names.{field}[{index}]");
             check_name(

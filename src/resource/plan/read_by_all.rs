@@ -6,12 +6,17 @@
 use serde_json::Value;
 
 use super::Context;
+use crate::resource::custom;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
 
 /// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
 /// two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
+/// The maximum number of versions in all definitions. Building discovery takes about 10 KB of memory for each version.
+const VERSIONS_MAX: usize = 10_000;
+/// A definition may always have this many versions. So most writes need not read all definitions to count theirs.
+const VERSIONS_ALWAYS_ALLOWED: usize = 3;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading the full 4 MiB blocks a shared thread for 0.2 s.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
@@ -77,5 +82,22 @@ pub(super) fn check(
             "all {plural} of this {scope} together may have at most {bytes_max} bytes, because other requests read them"
         );
         causes.forbidden("metadata.name", &why);
+    }
+    if plural == "customresourcedefinitions" {
+        check_versions(ctx, object, before, causes);
+    }
+}
+
+/// Adds an error if a definition gets more versions, and all definitions together would then have too many.
+fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
+    let count = |object: &Value| object["spec"]["versions"].as_array().map_or(0, Vec::len);
+    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    if count(object) > before.map_or(0, count).max(VERSIONS_ALWAYS_ALLOWED)
+        && count(object) + custom::count_other_versions(ctx.view, name) > VERSIONS_MAX
+    {
+        let why = format!(
+            "all definitions of this cluster together may have at most {VERSIONS_MAX} versions"
+        );
+        causes.forbidden("spec.versions", &why);
     }
 }

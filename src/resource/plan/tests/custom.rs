@@ -195,3 +195,33 @@ fn a_deep_path_to_the_replicas_is_refused() {
         );
     }
 }
+
+#[test]
+fn what_discovery_lists_for_definitions_is_limited() {
+    let mut cluster = Cluster::new();
+    let mut send = |number: usize, versions: usize, categories: usize| {
+        let mut object = definition(&json!({"type": "object"}));
+        let version = |n: usize| {
+            let schema = json!({"openAPIV3Schema": {"type": "object"}});
+            json!({"name": format!("v{n}"), "served": true, "storage": n == 1, "schema": schema})
+        };
+        object["metadata"]["name"] = format!("things.g{number}.test").into();
+        object["spec"]["group"] = format!("g{number}.test").into();
+        object["spec"]["names"]["categories"] = json!(vec!["a"; categories]);
+        object["spec"]["versions"] = (1..=versions).map(version).collect();
+        let mut request = post("customresourcedefinitions", object);
+        request.user = "admin".to_owned();
+        cluster.send(&request)
+    };
+    assert!(send(0, 1, 17).unwrap_err().message.contains("categories"));
+    for number in 0..200 {
+        send(number, 50, 16).unwrap();
+    }
+    assert!(
+        send(200, 4, 1)
+            .unwrap_err()
+            .message
+            .contains("spec.versions")
+    );
+    send(200, 3, 1).unwrap();
+}
