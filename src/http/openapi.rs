@@ -175,7 +175,8 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         return Err(unknown());
     };
     let view = context.definitions().await?;
-    let work_bytes = custom::work_bytes(&view, Some(group));
+    // Even a tiny definition has a document of 20 KB.
+    let work_bytes = LONG_BYTES_MIN;
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
         let mut resources = custom::all(&view, Some(&group));
@@ -183,8 +184,7 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         let paths = openapi::custom::paths(&resources);
         let url = paths.values().next()?["serverRelativeURL"].as_str()?;
         let hash = url.rsplit('=').next()?.to_owned();
-        let document = openapi::custom::document_of(&resources, &group, &version)?;
-        Some((document.to_string(), hash))
+        Some((openapi::custom::document(&resources), hash))
     };
     let document = context.state.workers.run(work_bytes, build).await?;
     let (body, hash) = document.ok_or_else(unknown)?;

@@ -5,6 +5,7 @@
 //! descriptions. The server does not cache documents, because they are large and a client fetches each document only once.
 
 pub mod custom;
+mod parts;
 mod paths;
 pub mod v2;
 

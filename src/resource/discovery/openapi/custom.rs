@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::{FORMAT_VERSION, Served, component_name, document, reference};
+use super::parts::{self, DOCUMENT_BYTES_MAX};
+use super::{FORMAT_VERSION, Served, component_name, document_of, info, reference};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
 use crate::resource::schema;
@@ -28,20 +29,25 @@ pub fn paths(resources: &[Resource]) -> Map<String, Value> {
     hashes.into_iter().map(entry).collect()
 }
 
-/// The document of one group and version of custom resources; `None` if there is none.
-pub fn document_of(resources: &[Resource], group: &str, version: &str) -> Option<Value> {
-    let kinds: Vec<Served<'_>> = resources.iter().map(served).collect();
-    let mut document = document(&kinds, group, version)?;
-    for resource in resources {
-        let kind = served(resource);
-        if (kind.group, kind.version) == (group, version) {
-            let slot = &mut document["components"]["schemas"][kind.custom_name()];
-            *slot = full_schema(resource, &kind);
-            let list = &mut document["components"]["schemas"][kind.custom_name() + "List"];
-            list["x-kubernetes-group-version-kind"][0]["kind"] = resource.row().list_kind().into();
-        }
-    }
-    Some(document)
+/// The document of these custom resources, as JSON.
+pub fn document(resources: &[Resource]) -> String {
+    let all = parts::of(resources.iter().map(document_of_one));
+    let (paths, schemas) = parts::to_json(all, DOCUMENT_BYTES_MAX);
+    let info = info();
+    format!(
+        r#"{{"components":{{"schemas":{{{schemas}}}}},"info":{info},"openapi":"3.0.0","paths":{{{paths}}}}}"#
+    )
+}
+
+/// The document of one version of one custom resource.
+pub(super) fn document_of_one(resource: &Resource) -> Value {
+    let kind = served(resource);
+    let mut document = document_of(&[&kind]);
+    let schemas = &mut document["components"]["schemas"];
+    schemas[kind.custom_name()] = full_schema(resource, &kind);
+    let list = &mut schemas[kind.custom_name() + "List"];
+    list["x-kubernetes-group-version-kind"][0]["kind"] = resource.row().list_kind().into();
+    document
 }
 
 fn served(resource: &Resource) -> Served<'_> {

@@ -7,6 +7,7 @@ mod protobuf;
 
 use serde_json::{Map, Value, json};
 
+use super::parts::{self, DOCUMENT_BYTES_MAX, Part, members};
 use super::{Served, custom, document_of, info};
 use crate::resource::custom::Resource;
 use crate::resource::fnv;
@@ -21,45 +22,47 @@ pub fn hashed_document(
     resources: &[Resource],
     is_protobuf: bool,
 ) -> Vec<u8> {
-    let document = document(served, resources);
-    let body = if is_protobuf {
-        protobuf::encode(&document)
-    } else {
-        document.to_string().into_bytes()
-    };
-    let hash = fnv::hash(fnv::OFFSET, &body);
-    [format!("{hash:016X}").into_bytes(), body].concat()
-}
-
-fn document(served: &[Served<'_>], resources: &[Resource]) -> Value {
     let kinds: Vec<&Served<'_>> = served.iter().collect();
-    let mut group_versions: Vec<(&str, &str)> = resources
-        .iter()
-        .map(|resource| (resource.row().group, resource.row().version))
-        .collect();
-    group_versions.sort_unstable();
-    group_versions.dedup();
-    let custom_document = |(group, version)| custom::document_of(resources, group, version);
-    let sources = std::iter::once(document_of(&kinds));
-    let (mut paths, mut definitions) = (Map::new(), Map::new());
-    for mut source in sources.chain(group_versions.into_iter().filter_map(custom_document)) {
-        for (path, item) in members(source["paths"].take()) {
-            paths.insert(path, path_item(item));
-        }
-        for (name, schema) in members(source["components"]["schemas"].take()) {
-            if !definitions.contains_key(&name) {
-                definitions.insert(name, to_v2_schema(schema));
-            }
-        }
-    }
-    json!({"swagger": "2.0", "info": info(), "paths": paths, "definitions": definitions})
+    let custom_documents = resources.iter().map(custom::document_of_one);
+    let documents = std::iter::once(document_of(&kinds)).chain(custom_documents);
+    let translated = parts::of(documents).map(translate);
+    let mut body = if is_protobuf {
+        to_protobuf(translated)
+    } else {
+        to_json(translated).into_bytes()
+    };
+    let hash = format!("{:016X}", fnv::hash(fnv::OFFSET, &body));
+    body.splice(..0, hash.into_bytes());
+    body
 }
 
-fn members(value: Value) -> Map<String, Value> {
-    match value {
-        Value::Object(members) => members,
-        _ => Map::new(),
+fn translate(mut part: Part) -> Part {
+    for item in part.paths.values_mut() {
+        *item = path_item(item.take());
     }
+    for schema in part.schemas.values_mut() {
+        *schema = to_v2_schema(schema.take());
+    }
+    part
+}
+
+fn to_json(translated: impl Iterator<Item = Part>) -> String {
+    let (paths, schemas) = parts::to_json(translated, DOCUMENT_BYTES_MAX);
+    let info = info();
+    format!(r#"{{"definitions":{{{schemas}}},"info":{info},"paths":{{{paths}}},"swagger":"2.0"}}"#)
+}
+
+/// Encodes each part as a document of its own. A decoder of protobuf merges messages that follow each other.
+fn to_protobuf(translated: impl Iterator<Item = Part>) -> Vec<u8> {
+    let mut body = protobuf::encode(&json!({"swagger": "2.0", "info": info()}));
+    for part in translated {
+        let document = json!({"paths": part.paths, "definitions": part.schemas});
+        body.extend(protobuf::encode(&document));
+        if body.len() >= DOCUMENT_BYTES_MAX {
+            break;
+        }
+    }
+    body
 }
 
 fn path_item(item: Value) -> Value {

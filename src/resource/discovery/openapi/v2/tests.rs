@@ -5,9 +5,13 @@ use std::fmt::Write;
 use super::super::tests::SERVED;
 use super::*;
 
+fn built_in_document() -> Value {
+    serde_json::from_slice(&hashed_document(&SERVED, &[], false)[HASH_BYTES..]).unwrap()
+}
+
 #[test]
 fn every_reference_has_its_definition() {
-    let document = document(&SERVED, &[]);
+    let document = built_in_document();
     let mut pending = vec![&document];
     let mut references = 0;
     while let Some(value) = pending.pop() {
@@ -34,7 +38,7 @@ fn every_reference_has_its_definition() {
 
 #[test]
 fn a_body_is_a_parameter_and_a_parameter_has_a_type() {
-    let document = document(&SERVED, &[]);
+    let document = built_in_document();
     let item = &document["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"];
     assert_eq!(
         item["parameters"][0],

@@ -1,0 +1,75 @@
+//! Joins small OpenAPI documents into a large one.
+//!
+//! As a JSON value, the document of one custom resource takes 250 KB of memory, and one with a large schema takes 35 MB.
+//! So each small document is encoded and dropped before the next one is built.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Map, Value};
+
+/// A document that has reached this many bytes gets no more custom resources. About three thousand small ones fit.
+pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+
+/// What one small document adds to the large one.
+pub(super) struct Part {
+    pub paths: Map<String, Value>,
+    /// The schemas that no earlier part has.
+    pub schemas: Map<String, Value>,
+}
+
+/// The parts of these v3 documents.
+pub(super) fn of(documents: impl Iterator<Item = Value>) -> impl Iterator<Item = Part> {
+    let mut names = BTreeSet::new();
+    documents.map(move |mut document| {
+        let mut schemas = members(document["components"]["schemas"].take());
+        schemas.retain(|name, _| names.insert(name.clone()));
+        Part {
+            paths: members(document["paths"].take()),
+            schemas,
+        }
+    })
+}
+
+/// The members of an object; none for any other value.
+pub(super) fn members(value: Value) -> Map<String, Value> {
+    match value {
+        Value::Object(members) => members,
+        _ => Map::new(),
+    }
+}
+
+/// The paths and the schemas of the parts, each as JSON without the outer braces. Stops after `bytes_max` bytes.
+pub(super) fn to_json(parts: impl Iterator<Item = Part>, bytes_max: usize) -> (String, String) {
+    let (mut paths, mut schemas) = (String::new(), String::new());
+    for part in parts {
+        put_members(&mut paths, part.paths);
+        put_members(&mut schemas, part.schemas);
+        if paths.len() + schemas.len() >= bytes_max {
+            break;
+        }
+    }
+    (paths, schemas)
+}
+
+fn put_members(out: &mut String, members: Map<String, Value>) {
+    if !out.is_empty() && !members.is_empty() {
+        out.push(',');
+    }
+    let object = Value::Object(members).to_string();
+    out.push_str(&object[1..object.len() - 1]);
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn documents_are_joined_until_the_limit_is_reached() {
+        let document = |n: usize| json!({"paths": {format!("/{n}"): n}, "components": {"schemas": {"shared": n}}});
+        let (paths, schemas) = to_json(of((0..1_000).map(document)), 30);
+        assert_eq!(paths, r#""/0":0,"/1":1,"/2":2"#);
+        assert_eq!(schemas, r#""shared":0"#);
+    }
+}
