@@ -1,7 +1,8 @@
 //! Limits the number and size of objects that are read while handling other requests.
 //!
-//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
-//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
+//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
+//! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
+//! against all pods.
 
 use serde_json::Value;
 
@@ -17,6 +18,11 @@ const DEFINITIONS_MAX: usize = 5_000;
 const VERSIONS_MAX: usize = 10_000;
 /// A definition may always have this many versions. So most writes need not read all definitions to count theirs.
 const VERSIONS_ALWAYS_ALLOWED: usize = 3;
+/// The maximum number of APIServices. Real clusters have up to some tens that point to other servers.
+const API_SERVICES_MAX: usize = 500;
+/// The maximum total size of the APIServices, in bytes. Each request for discovery decodes them on Raft's thread. One
+/// with a certificate authority takes 3 KB.
+const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading the full 4 MiB blocks a shared thread for 0.2 s.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
@@ -40,6 +46,7 @@ const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
     match ctx.kind.kind {
+        "APIService" => Some((API_SERVICES_MAX, API_SERVICES_BYTES_MAX)),
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
         "FlowSchema" | "PriorityLevelConfiguration" => {

@@ -225,3 +225,21 @@ fn what_discovery_lists_for_definitions_is_limited() {
     );
     send(200, 3, 1).unwrap();
 }
+
+#[test]
+fn the_size_of_all_api_services_is_limited() {
+    let mut cluster = Cluster::new();
+    let mut send = |number: usize| {
+        let group = format!("g{number}.test");
+        let metadata =
+            json!({"name": format!("v1.{group}"), "annotations": {"a": "x".repeat(250_000)}});
+        let spec = json!({"group": group, "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1});
+        let mut request = post("apiservices", json!({"metadata": metadata, "spec": spec}));
+        request.user = "admin".to_owned();
+        cluster.send(&request)
+    };
+    for number in 0..4 {
+        send(number).unwrap();
+    }
+    assert!(send(4).unwrap_err().message.contains("together"));
+}
