@@ -4,7 +4,7 @@
 //! `http/extension.rs` forwards requests to that server, and fetches its list of resources.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
 use serde_json::{Value, json};
@@ -206,7 +206,11 @@ pub fn resources(extension: &Extension, entries: &[APIResource]) -> Vec<Value> {
         }
         resource
     };
-    let top_level = entries.iter().filter(|entry| !entry.name.contains('/'));
+    // Each repetition of a resource would repeat all its subresources.
+    let mut names = BTreeSet::new();
+    let top_level = entries
+        .iter()
+        .filter(|entry| !entry.name.contains('/') && names.insert(entry.name.clone()));
     top_level.map(resource).collect()
 }
 
@@ -291,5 +295,7 @@ mod tests {
         ]);
         let server = extension("v1", "a.b", 1, 1);
         assert_eq!(json!(resources(&server, &list)), expected);
+        let repeated = [&list[..], &list[..1]].concat();
+        assert_eq!(json!(resources(&server, &repeated)), expected);
     }
 }
