@@ -182,6 +182,16 @@ impl Row<'_> {
         }
     }
 
+    /// The kind, or "" for a custom resource. Use it to choose steps by kind, because a custom resource may have the
+    /// name of a built-in kind: Knative has a `Service`, and Longhorn has a `Node`.
+    pub fn built_in_kind(&self) -> &str {
+        if self.rules.custom.is_some() {
+            ""
+        } else {
+            self.kind
+        }
+    }
+
     /// The kind of its lists.
     pub fn list_kind(&self) -> String {
         let custom = self

@@ -20,7 +20,7 @@ const VOLUME_PREFIX: &str = "kube-api-access-";
 
 /// Gives a new pod the pull secrets and the token volume of the pod's ServiceAccount.
 pub(super) fn apply_service_account(ctx: &Context<'_>, pod: &mut Value, stamp: &mut Stamp<'_>) {
-    if ctx.kind.kind != "Pod" {
+    if ctx.kind.built_in_kind() != "Pod" {
         return;
     }
     let name = non_empty_str(&pod["spec"]["serviceAccountName"]).unwrap_or("default");

@@ -29,7 +29,7 @@ const PODS_CHECKED_MAX: usize = 3_000;
 
 /// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
 pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
-    if ctx.kind.kind == "Pod" {
+    if ctx.kind.built_in_kind() == "Pod" {
         for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
             limit_range::set_defaults(&range, object);
         }
@@ -39,7 +39,7 @@ pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), 
 
 /// Refuses a pod or a PersistentVolumeClaim that violates one of the namespace's LimitRanges.
 fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
-    let check = match ctx.kind.kind {
+    let check = match ctx.kind.built_in_kind() {
         "Pod" => pod_violations,
         "PersistentVolumeClaim" => claim_violations,
         _ => return Ok(()),
@@ -122,7 +122,7 @@ fn check_security(
     let metadata = path.strip_suffix("/spec").unwrap_or_default();
     let annotations = object.pointer(&format!("{metadata}/metadata/annotations"));
     let annotations = annotations.unwrap_or(&Value::Null);
-    let is_pod = ctx.kind.kind == "Pod";
+    let is_pod = ctx.kind.built_in_kind() == "Pod";
     let violations_of =
         |rule| Some(Violations::of(rule, spec, annotations)).filter(|v| !v.is_empty());
     if is_pod && let Some(violations) = violations_of(policy.enforce) {
@@ -185,7 +185,7 @@ pub(super) fn admit(
     current: Option<&Value>,
     stamp: &Stamp<'_>,
 ) -> Result<Admitted, Status> {
-    if ctx.kind.kind == "Namespace" {
+    if ctx.kind.built_in_kind() == "Namespace" {
         return Ok(Admitted {
             warnings: check_pod_security_labels(ctx, object, current, stamp.pod_security)?,
             ..Admitted::default()
@@ -201,7 +201,10 @@ pub(super) fn admit(
     }
     let warnings = check_security(ctx, object, current, stamp.pod_security)?;
     let may_use_more = is_new
-        || matches!(ctx.kind.kind, "Service" | "PersistentVolumeClaim")
+        || matches!(
+            ctx.kind.built_in_kind(),
+            "Service" | "PersistentVolumeClaim"
+        )
         || ctx.request.subresource.as_deref() == Some("resize");
     let quota_updates = if may_use_more {
         check_limits(ctx, object)?;
@@ -211,7 +214,7 @@ pub(super) fn admit(
     };
     Ok(Admitted {
         quota_updates,
-        needs_recount: ctx.kind.kind == "ResourceQuota",
+        needs_recount: ctx.kind.built_in_kind() == "ResourceQuota",
         warnings: warnings.into_iter().collect(),
     })
 }

@@ -76,7 +76,7 @@ pub(super) fn allocate(
     current: Option<&Value>,
     stamp: &mut Stamp<'_>,
 ) -> Result<Allocated, Status> {
-    if ctx.kind.kind != "Service" {
+    if ctx.kind.built_in_kind() != "Service" {
         return Ok(Allocated::default());
     }
     let before = current.map_or_else(BTreeSet::new, |current| allocated_keys(ctx.kind, current));
@@ -114,7 +114,7 @@ pub(super) fn allocate(
 /// The keys of all addresses and ports that are allocated to an object.
 pub(super) fn allocated_keys(kind: &Row<'_>, object: &Value) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
-    if kind.kind != "Service" {
+    if kind.built_in_kind() != "Service" {
         return keys;
     }
     let spec = &object["spec"];
@@ -171,7 +171,7 @@ fn allocation_record(key: &str, service: &Value, stamp: &mut Stamp<'_>) -> Bytes
 /// The Service that uses an IPAddress. Such an IPAddress must not be deleted, or another Service could get the address.
 pub(super) fn service_using(view: &View, kind: &Row<'_>, object: &Value) -> Option<String> {
     let parent = &object["spec"]["parentRef"];
-    if kind.kind != "IPAddress" || parent["resource"] != "services" {
+    if kind.built_in_kind() != "IPAddress" || parent["resource"] != "services" {
         return None;
     }
     let owner = format!(

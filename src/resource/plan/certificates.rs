@@ -16,7 +16,7 @@ const DECISIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// Records the sender in a new certificate request, and checks the permission to publish a trust bundle.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
-    match ctx.kind.kind {
+    match ctx.kind.built_in_kind() {
         "CertificateSigningRequest" => {
             let spec = &mut object["spec"];
             for field in ["extra", "uid"] {
@@ -40,7 +40,7 @@ pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status>
 /// Checks that the user may publish a trust bundle for the bundle's signer. This needs the verb `attest` on the signer.
 pub(super) fn check_attest_permission(ctx: &Context<'_>, bundle: &Value) -> Result<(), Status> {
     match non_empty_str(&bundle["spec"]["signerName"]) {
-        Some(signer) if ctx.kind.kind == "ClusterTrustBundle" => {
+        Some(signer) if ctx.kind.built_in_kind() == "ClusterTrustBundle" => {
             let name = bundle["metadata"]["name"].as_str().unwrap_or_default();
             check_signer_permission(ctx, name, "attest", signer)
         }
@@ -54,7 +54,7 @@ pub(super) fn check_signer_status(
     stored: &Value,
     object: &mut Value,
 ) -> Result<(), Status> {
-    let certificate_field = match ctx.kind.kind {
+    let certificate_field = match ctx.kind.built_in_kind() {
         "CertificateSigningRequest" => "certificate",
         "PodCertificateRequest" => "certificateChain",
         _ => return Ok(()),

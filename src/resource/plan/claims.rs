@@ -14,7 +14,9 @@ const STORAGE_CLASSES: &str = "storageclasses.storage.k8s.io/";
 /// Sets the default StorageClass on a new claim that names no class. A claim with the class name "" asks for no class,
 /// and is left unchanged.
 pub(super) fn choose_class(ctx: &Context<'_>, object: &mut Value) {
-    if ctx.kind.kind != "PersistentVolumeClaim" || !object["spec"]["storageClassName"].is_null() {
+    if ctx.kind.built_in_kind() != "PersistentVolumeClaim"
+        || !object["spec"]["storageClassName"].is_null()
+    {
         return;
     }
     let classes = ctx.view.range(STORAGE_CLASSES);
@@ -33,7 +35,9 @@ pub(super) fn check_expansion(
     causes: &mut Causes,
 ) {
     let requested_size = |claim: &Value| claim["spec"]["resources"]["requests"]["storage"].clone();
-    if ctx.kind.kind != "PersistentVolumeClaim" || requested_size(new) == requested_size(current) {
+    if ctx.kind.built_in_kind() != "PersistentVolumeClaim"
+        || requested_size(new) == requested_size(current)
+    {
         return;
     }
     let class = current["spec"]["storageClassName"].as_str();

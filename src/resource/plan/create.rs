@@ -183,10 +183,12 @@ fn run_mutating_webhooks(
 
 /// Checks the rules that apply only to new objects.
 fn check_new(ctx: &Context<'_>, object: &Value, causes: &mut Causes) {
-    if ctx.kind.kind == "Pod" && is_non_empty_list(&object["spec"]["ephemeralContainers"]) {
+    if ctx.kind.built_in_kind() == "Pod"
+        && is_non_empty_list(&object["spec"]["ephemeralContainers"])
+    {
         causes.forbidden("spec.ephemeralContainers", "cannot be set on create");
     }
-    if ctx.kind.kind == "Ingress" {
+    if ctx.kind.built_in_kind() == "Ingress" {
         validate::ingress::check_create(object, causes);
     }
     if ctx.kind.group == "events.k8s.io" {
@@ -271,7 +273,8 @@ fn check_dependencies(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(
 
 /// Requires that a pod's ServiceAccount exists, like Kubernetes' admission.
 fn require_account(ctx: &Context<'_>, object: &Value, name: &str) -> Result<(), Status> {
-    let Some(account) = missing_account(ctx, object).filter(|_| ctx.kind.kind == "Pod") else {
+    let Some(account) = missing_account(ctx, object).filter(|_| ctx.kind.built_in_kind() == "Pod")
+    else {
         return Ok(());
     };
     let namespace = ctx.namespace().unwrap_or_default();
@@ -298,7 +301,7 @@ fn default_ingress_class(ctx: &Context<'_>, object: &mut Value) {
     const IS_DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
     let has_class = !object["spec"]["ingressClassName"].is_null()
         || !object["metadata"]["annotations"][CLASS_ANNOTATION].is_null();
-    if ctx.kind.kind != "Ingress" || has_class {
+    if ctx.kind.built_in_kind() != "Ingress" || has_class {
         return;
     }
     let classes = registry::find("networking.k8s.io", "v1", "ingressclasses");

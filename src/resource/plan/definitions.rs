@@ -33,7 +33,7 @@ pub(super) fn require_active_definition(ctx: &Context<'_>) -> Result<Option<Comp
 
 /// Accepts the names of a definition unless another definition uses them, and records the storage version.
 pub(super) fn establish(ctx: &Context<'_>, object: &mut Value, now: Timestamp) {
-    if ctx.kind.kind != "CustomResourceDefinition" {
+    if ctx.kind.built_in_kind() != "CustomResourceDefinition" {
         return;
     }
     let now = time::text(now);

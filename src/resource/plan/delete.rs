@@ -71,7 +71,7 @@ pub(super) fn plan(ctx: &Context<'_>, deletion: &Deletion, now: Timestamp) -> Re
     let stored = ctx.load()?;
     let name = ctx.name()?;
     check_preconditions(ctx.kind, name, &stored.object, stored.revision, deletion)?;
-    if ctx.kind.kind == "Namespace" && PROTECTED_NAMESPACES.contains(&name) {
+    if ctx.kind.built_in_kind() == "Namespace" && PROTECTED_NAMESPACES.contains(&name) {
         let why = "this namespace may not be deleted";
         return Err(Status::forbidden(ctx.kind, name, why));
     }
@@ -233,17 +233,17 @@ fn choose_removal(
 ) -> Removal {
     let mut marked = object.clone();
     // No objects depend on these kinds, and no controller would remove the finalizer.
-    if !matches!(ctx.kind.kind, "Event" | "IPAddress") {
+    if !matches!(ctx.kind.built_in_kind(), "Event" | "IPAddress") {
         set_policy_finalizer(&mut marked, effective_policy(ctx, object, deletion));
     }
-    if ctx.kind.kind == "CustomResourceDefinition" {
+    if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
         definitions::keep_until_empty(&mut marked, now);
     }
     if ctx.request.subresource.as_deref() == Some("eviction") {
         mark_evicted(&mut marked, now);
     }
     let is_deleting = !object["metadata"]["deletionTimestamp"].is_null();
-    let grace = if ctx.kind.kind == "Pod" {
+    let grace = if ctx.kind.built_in_kind() == "Pod" {
         pod_grace_seconds(object, deletion)
     } else {
         0
@@ -261,7 +261,7 @@ fn choose_removal(
             metadata["generation"] = json!(generation.saturating_add(1));
         }
     }
-    if ctx.kind.kind == "Namespace" {
+    if ctx.kind.built_in_kind() == "Namespace" {
         marked["status"]["phase"] = "Terminating".into();
     }
     Removal::Later(marked)

@@ -21,7 +21,7 @@ pub(super) fn check(
     let Some(user) = ctx.limited_user() else {
         return Ok(());
     };
-    if ctx.kind.kind == "Service" {
+    if ctx.kind.built_in_kind() == "Service" {
         check_external_ips(ctx, &user, object, stored)?;
         return check_load_balancer_ports(ctx, &user, object, stored);
     }

@@ -44,7 +44,7 @@ struct Contact {
 
 /// Adds a range to a Node that has none. Returns the comparison and the write to add to its transaction.
 pub(super) fn allocate(ctx: &Context<'_>, object: &mut Value) -> Option<(Compare, Operation)> {
-    if ctx.kind.kind != "Node"
+    if ctx.kind.built_in_kind() != "Node"
         || ctx.request.user != REGISTRAR
         || non_empty_str(&object["spec"][CIDR_FIELDS[0]]).is_some()
     {

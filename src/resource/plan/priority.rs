@@ -12,7 +12,7 @@ const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
 /// For a new pod, sets its priority. For a PriorityClass, refuses `globalDefault` if another class is already the default.
 pub(super) fn admit(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
-    match ctx.kind.kind {
+    match ctx.kind.built_in_kind() {
         "Pod" => set_priority(ctx, object),
         "PriorityClass" => check_single_default(ctx, object),
         _ => Ok(()),

@@ -45,7 +45,7 @@ const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
-    match ctx.kind.kind {
+    match ctx.kind.built_in_kind() {
         "APIService" => Some((API_SERVICES_MAX, API_SERVICES_BYTES_MAX)),
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
@@ -90,7 +90,7 @@ pub(super) fn check(
         );
         causes.forbidden("metadata.name", &why);
     }
-    if plural == "customresourcedefinitions" {
+    if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
         check_versions(ctx, object, before, causes);
     }
 }

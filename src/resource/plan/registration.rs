@@ -20,8 +20,8 @@ pub(super) fn restore(
     stored: Option<&Value>,
 ) -> Vec<String> {
     let user = ctx.request.user.as_str();
-    let is_node = ctx.kind.kind == "Node";
-    let protected: &[&str] = match ctx.kind.kind {
+    let is_node = ctx.kind.built_in_kind() == "Node";
+    let protected: &[&str] = match ctx.kind.built_in_kind() {
         "Node" if user != REGISTRAR => &[INCARNATION, CONTACT],
         "PersistentVolumeClaim" if !user.starts_with(CONTROLLER_USER_PREFIX) => {
             &[RESTORE, FORMER_NODE, RECLAIM]

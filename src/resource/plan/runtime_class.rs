@@ -10,7 +10,7 @@ use super::Context;
 
 /// Gives a new pod the overhead and the scheduling constraints of the pod's RuntimeClass.
 pub(super) fn admit(ctx: &Context<'_>, pod: &mut Value) -> Result<(), Status> {
-    if ctx.kind.kind != "Pod" {
+    if ctx.kind.built_in_kind() != "Pod" {
         return Ok(());
     }
     let name = pod["metadata"]["name"]

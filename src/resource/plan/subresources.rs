@@ -58,7 +58,7 @@ fn plan_status(ctx: &Context<'_>, now: Timestamp) -> Result<Plan, Status> {
         copy_field(&mut object, &ctx.decode_patched(patched)?, "status");
         Ok(object)
     })?;
-    if ctx.kind.kind == "Pod" && !ctx.request.is_internal() {
+    if ctx.kind.built_in_kind() == "Pod" && !ctx.request.is_internal() {
         // The QoS class follows from the spec, so a client cannot change it.
         copy_field(&mut object["status"], &current["status"], "qosClass");
         let mut causes = Causes::default();
@@ -200,7 +200,7 @@ pub fn scale_of(kind: &Row<'_>, object: &Value) -> Value {
         });
     }
     let mut selector = object["spec"]["selector"].clone();
-    if kind.kind == "ReplicationController" {
+    if kind.built_in_kind() == "ReplicationController" {
         // A ReplicationController's selector is a plain map of labels.
         selector = json!({ "matchLabels": selector });
     }

@@ -197,7 +197,7 @@ fn has_changed_annotations(ctx: &Context<'_>, object: &Value, current: &Value) -
         let annotations = object["metadata"]["annotations"].as_object();
         annotations.filter(|annotations| !annotations.is_empty())
     }
-    ctx.kind.kind == "Deployment"
+    ctx.kind.built_in_kind() == "Deployment"
         && !ctx.request.is_internal()
         && annotations(object) != annotations(current)
 }

@@ -248,7 +248,7 @@ impl Context<'_> {
     /// removing their finalizer.
     fn subresource(&self) -> &str {
         let is_internal =
-            self.request.is_internal() && self.kind.kind == "CustomResourceDefinition";
+            self.request.is_internal() && self.kind.built_in_kind() == "CustomResourceDefinition";
         let requested = self.request.subresource.as_deref();
         requested.unwrap_or(if is_internal { "status" } else { "" })
     }
@@ -360,7 +360,7 @@ impl Context<'_> {
         &'a self,
         change: Change<'a>,
     ) -> Result<Option<&'a Value>, Status> {
-        if self.kind.kind == "Namespace" {
+        if self.kind.built_in_kind() == "Namespace" {
             let mut new_and_old = [change.object, change.before].into_iter();
             return Ok(new_and_old.find(|object| object["metadata"].is_object()));
         }
@@ -404,7 +404,7 @@ impl Context<'_> {
         });
         if let Some(namespace) = &request.namespace {
             attributes["namespace"] = json!(namespace);
-        } else if row.kind == "Namespace" {
+        } else if row.built_in_kind() == "Namespace" {
             attributes["namespace"] = json!(change.name);
         }
         if let Some(subresource) = &request.subresource {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, merge, post};
+use super::{Cluster, body, merge, post};
 use crate::resource::custom;
 use crate::resource::outside::Answers;
 use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
@@ -209,9 +209,7 @@ fn what_discovery_lists_for_definitions_is_limited() {
         object["spec"]["group"] = format!("g{number}.test").into();
         object["spec"]["names"]["categories"] = json!(vec!["a"; categories]);
         object["spec"]["versions"] = (1..=versions).map(version).collect();
-        let mut request = post("customresourcedefinitions", object);
-        request.user = "admin".to_owned();
-        cluster.send(&request)
+        cluster.send(&post("customresourcedefinitions", object))
     };
     assert!(send(0, 1, 17).unwrap_err().message.contains("categories"));
     for number in 0..200 {
@@ -234,12 +232,27 @@ fn the_size_of_all_api_services_is_limited() {
         let metadata =
             json!({"name": format!("v1.{group}"), "annotations": {"a": "x".repeat(250_000)}});
         let spec = json!({"group": group, "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1});
-        let mut request = post("apiservices", json!({"metadata": metadata, "spec": spec}));
-        request.user = "admin".to_owned();
-        cluster.send(&request)
+        cluster.send(&post(
+            "apiservices",
+            json!({"metadata": metadata, "spec": spec}),
+        ))
     };
     for number in 0..4 {
         send(number).unwrap();
     }
     assert!(send(4).unwrap_err().message.contains("together"));
+}
+
+#[test]
+fn a_custom_kind_with_a_built_in_name_gets_none_of_the_built_in_steps() {
+    for kind in ["Service", "Pod", "CustomResourceDefinition"] {
+        let mut object =
+            definition(&json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}));
+        object["spec"]["names"]["kind"] = kind.into();
+        let mut cluster = Cluster::new();
+        cluster.create("customresourcedefinitions", object);
+        let created = body(&cluster.send(&thing(json!({"a": 1}))).unwrap());
+        assert_eq!(created["spec"], json!({"a": 1}), "{kind}");
+        assert!(created["status"].is_null(), "{kind}");
+    }
 }
