@@ -3,7 +3,7 @@
 use actix_web::body::SizedStream;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderValue};
-use actix_web::{Error, HttpResponse};
+use actix_web::{Error, HttpResponse, HttpResponseBuilder};
 use bytes::Bytes;
 use futures::stream;
 use serde_json::Value;
@@ -26,15 +26,27 @@ pub(super) fn json(body: impl Into<Bytes>) -> HttpResponse {
 }
 
 /// 200 with this JSON text, passed to the connection piece by piece.
-pub(super) fn in_pieces(mut text: Pieces) -> HttpResponse {
+pub(super) fn in_pieces(text: Pieces) -> HttpResponse {
+    with_pieces(HttpResponse::Ok().content_type("application/json"), text)
+}
+
+/// Sets a body that may have many megabytes, such as an OpenAPI document. The connection would copy a body that it gets
+/// in one piece. Fails if clients have too many texts that they have not read yet.
+pub(super) fn large(
+    builder: &mut HttpResponseBuilder,
+    body: Bytes,
+    answers: &Answers,
+) -> Result<HttpResponse, Status> {
+    Ok(with_pieces(builder, answers.keep(body)?.into()))
+}
+
+fn with_pieces(builder: &mut HttpResponseBuilder, mut text: Pieces) -> HttpResponse {
     if let Some(text) = text.single() {
-        return json(text);
+        return builder.body(text);
     }
     let bytes = text.len() as u64;
     let pieces = stream::iter(text.map(Ok::<_, Error>));
-    HttpResponse::Ok()
-        .content_type("application/json")
-        .body(SizedStream::new(bytes, pieces))
+    builder.body(SizedStream::new(bytes, pieces))
 }
 
 /// 200 with this JSON value.

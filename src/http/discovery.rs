@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use actix_web::http::Method;
 use actix_web::http::header::ACCEPT;
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
@@ -47,7 +47,7 @@ pub(super) async fn core(request: HttpRequest, context: web::Data<Context>) -> H
         Ok(Discovery::Legacy) => answer::value(&legacy()),
         Ok(accepted @ Discovery::Aggregated(version)) => {
             let list = groups_aggregated(true, &[], version);
-            response(accepted, list.to_string().into())
+            response(accepted).body(list.to_string())
         }
         Err(status) => answer::failure(&status),
     }
@@ -86,7 +86,7 @@ async fn list_groups(
     let body = context
         .cached_response(view, format, extension_groups, build)
         .await?;
-    Ok(response(accepted, body))
+    answer::large(&mut response(accepted), body, &context.answers)
 }
 
 fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
@@ -95,13 +95,16 @@ fn groups_aggregated(core: bool, custom: &[Resource], version: &str) -> Value {
     list
 }
 
-fn response(accepted: Discovery, body: Bytes) -> HttpResponse {
-    let Discovery::Aggregated(version) = accepted else {
-        return answer::json(body);
+fn response(accepted: Discovery) -> HttpResponseBuilder {
+    let content_type = match accepted {
+        Discovery::Legacy => "application/json".to_owned(),
+        Discovery::Aggregated(version) => {
+            format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList")
+        }
     };
-    let content_type =
-        format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
-    HttpResponse::Ok().content_type(content_type).body(body)
+    let mut builder = HttpResponse::Ok();
+    builder.content_type(content_type);
+    builder
 }
 
 /// `/apis/<group>`, `/api/v1`, `/apis/<group>/<version>`. `view` holds the definitions of custom resources; it is
@@ -145,7 +148,11 @@ pub(super) async fn group(
     if method != Method::GET {
         return Err(Status::method_not_allowed());
     }
-    Ok(answer::json(document))
+    answer::large(
+        &mut response(Discovery::Legacy),
+        document.into(),
+        &context.answers,
+    )
 }
 
 impl Context {

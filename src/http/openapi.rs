@@ -51,10 +51,11 @@ async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResp
     if is_cached_by_client(request, &hash) {
         return Ok(not_modified(etag));
     }
-    Ok(HttpResponse::Ok()
+    let mut builder = HttpResponse::Ok();
+    builder
         .insert_header((ETAG, etag))
-        .content_type(content_type)
-        .body(body))
+        .content_type(content_type);
+    answer::large(&mut builder, body, &context.answers)
 }
 
 fn not_modified(etag: String) -> HttpResponse {
@@ -99,6 +100,7 @@ pub(super) async fn document(
 ) -> HttpResponse {
     let path = path.trim_matches('/');
     let built_in = context.documents.index().hashes.get(path).cloned();
+    let is_shared = built_in.is_some();
     let found = match built_in {
         Some(hash) => built_in_document(&context, path, hash).await,
         None => match extension_document(&context, &request, path).await {
@@ -119,8 +121,12 @@ pub(super) async fn document(
     }
     builder
         .insert_header((ETAG, quoted(&hash)))
-        .content_type("application/json")
-        .body(body)
+        .content_type("application/json");
+    if is_shared {
+        return builder.body(body);
+    }
+    answer::large(&mut builder, body, &context.answers)
+        .unwrap_or_else(|status| answer::failure(&status))
 }
 
 fn quoted(hash: &str) -> String {

@@ -98,6 +98,12 @@ impl Text {
 #[derive(Default)]
 pub(super) struct Pieces(VecDeque<Bytes>);
 
+impl From<Bytes> for Pieces {
+    fn from(text: Bytes) -> Self {
+        Self(VecDeque::from([text]))
+    }
+}
+
 impl Pieces {
     /// The whole text, if it is a single piece.
     pub(super) fn single(&mut self) -> Option<Bytes> {
