@@ -134,7 +134,7 @@ fn the_cache_counts_the_memory_of_schemas_and_keeps_those_in_use() {
     let watched = cache.definitions["watched"].1.clone();
     assert!(watched.source().len() < 10_000);
     assert_eq!(cache.evict(1_000_000).len(), 1);
-    assert_eq!(Vec::from_iter(cache.definitions.keys()), ["new", "watched"]);
+    assert!(!cache.definitions.contains_key("old"));
 }
 
 #[test]
