@@ -51,10 +51,11 @@ async fn respond_v2(request: &HttpRequest, context: &Context) -> Result<HttpResp
     if is_cached_by_client(request, &hash) {
         return Ok(not_modified(etag));
     }
-    Ok(HttpResponse::Ok()
+    let mut builder = HttpResponse::Ok();
+    builder
         .insert_header((ETAG, etag))
-        .content_type(content_type)
-        .body(body))
+        .content_type(content_type);
+    answer::large(&mut builder, body, &context.answers)
 }
 
 fn not_modified(etag: String) -> HttpResponse {
@@ -99,6 +100,7 @@ pub(super) async fn document(
 ) -> HttpResponse {
     let path = path.trim_matches('/');
     let built_in = context.documents.index().hashes.get(path).cloned();
+    let is_shared = built_in.is_some();
     let found = match built_in {
         Some(hash) => built_in_document(&context, path, hash).await,
         None => match extension_document(&context, &request, path).await {
@@ -119,8 +121,12 @@ pub(super) async fn document(
     }
     builder
         .insert_header((ETAG, quoted(&hash)))
-        .content_type("application/json")
-        .body(body)
+        .content_type("application/json");
+    if is_shared {
+        return builder.body(body);
+    }
+    answer::large(&mut builder, body, &context.answers)
+        .unwrap_or_else(|status| answer::failure(&status))
 }
 
 fn quoted(hash: &str) -> String {
@@ -175,7 +181,8 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         return Err(unknown());
     };
     let view = context.definitions().await?;
-    let work_bytes = custom::work_bytes(&view, Some(group));
+    // Even a tiny definition has a document of 20 KB.
+    let work_bytes = LONG_BYTES_MIN;
     let (group, version) = (group.to_owned(), version.to_owned());
     let build = move || {
         let mut resources = custom::all(&view, Some(&group));
@@ -183,8 +190,7 @@ async fn custom_document(context: &Context, path: &str) -> Result<(Bytes, String
         let paths = openapi::custom::paths(&resources);
         let url = paths.values().next()?["serverRelativeURL"].as_str()?;
         let hash = url.rsplit('=').next()?.to_owned();
-        let document = openapi::custom::document_of(&resources, &group, &version)?;
-        Some((document.to_string(), hash))
+        Some((openapi::custom::document(&resources), hash))
     };
     let document = context.state.workers.run(work_bytes, build).await?;
     let (body, hash) = document.ok_or_else(unknown)?;

@@ -1,17 +1,28 @@
 //! Limits the number and size of objects that are read while handling other requests.
 //!
-//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
-//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
+//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
+//! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
+//! against all pods.
 
 use serde_json::Value;
 
 use super::Context;
+use crate::resource::custom;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
 
 /// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
 /// two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
+/// The maximum number of versions in all definitions. Building discovery takes about 10 KB of memory for each version.
+const VERSIONS_MAX: usize = 10_000;
+/// A definition may always have this many versions. So most writes need not read all definitions to count theirs.
+const VERSIONS_ALWAYS_ALLOWED: usize = 3;
+/// The maximum number of APIServices. Real clusters have up to some tens that point to other servers.
+const API_SERVICES_MAX: usize = 500;
+/// The maximum total size of the APIServices, in bytes. Each request for discovery decodes them on Raft's thread. One
+/// with a certificate authority takes 3 KB.
+const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading the full 4 MiB blocks a shared thread for 0.2 s.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
@@ -39,7 +50,8 @@ const NODE_OBJECTS_BYTES_MAX: usize = 2 << 20;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
-    match ctx.kind.kind {
+    match ctx.kind.built_in_kind() {
+        "APIService" => Some((API_SERVICES_MAX, API_SERVICES_BYTES_MAX)),
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
         "FlowSchema" | "PriorityLevelConfiguration" => {
@@ -83,5 +95,22 @@ pub(super) fn check(
             "all {plural} of this {scope} together may have at most {bytes_max} bytes, because other requests read them"
         );
         causes.forbidden("metadata.name", &why);
+    }
+    if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
+        check_versions(ctx, object, before, causes);
+    }
+}
+
+/// Adds an error if a definition gets more versions, and all definitions together would then have too many.
+fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
+    let count = |object: &Value| object["spec"]["versions"].as_array().map_or(0, Vec::len);
+    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    if count(object) > before.map_or(0, count).max(VERSIONS_ALWAYS_ALLOWED)
+        && count(object) + custom::count_other_versions(ctx.view, name) > VERSIONS_MAX
+    {
+        let why = format!(
+            "all definitions of this cluster together may have at most {VERSIONS_MAX} versions"
+        );
+        causes.forbidden("spec.versions", &why);
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Cluster, merge, post};
+use super::{Cluster, body, merge, post};
 use crate::resource::custom;
 use crate::resource::outside::Answers;
 use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
@@ -173,4 +173,86 @@ fn a_policy_for_definitions_does_not_block_their_removal() {
     remove_finalizers.user = "system:kagero:controllers".to_owned();
     remove_finalizers.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
     assert_eq!(cluster.send(&remove_finalizers).unwrap().code, 200);
+}
+
+/// A write to `scale` nests the object once for each field name in the path.
+#[test]
+fn a_deep_path_to_the_replicas_is_refused() {
+    let send = |fields: usize| {
+        let mut object = definition(&json!({"type": "object"}));
+        let path = format!(".spec{}", ".a".repeat(fields - 1));
+        let scale = json!({"specReplicasPath": path, "statusReplicasPath": ".status.a"});
+        object["spec"]["versions"][0]["subresources"] = json!({ "scale": scale });
+        Cluster::new().send(&post("customresourcedefinitions", object))
+    };
+    send(32).unwrap();
+    for fields in [33, 100_000] {
+        assert!(
+            send(fields)
+                .unwrap_err()
+                .message
+                .contains("specReplicasPath")
+        );
+    }
+}
+
+#[test]
+fn what_discovery_lists_for_definitions_is_limited() {
+    let mut cluster = Cluster::new();
+    let mut send = |number: usize, versions: usize, categories: usize| {
+        let mut object = definition(&json!({"type": "object"}));
+        let version = |n: usize| {
+            let schema = json!({"openAPIV3Schema": {"type": "object"}});
+            json!({"name": format!("v{n}"), "served": true, "storage": n == 1, "schema": schema})
+        };
+        object["metadata"]["name"] = format!("things.g{number}.test").into();
+        object["spec"]["group"] = format!("g{number}.test").into();
+        object["spec"]["names"]["categories"] = json!(vec!["a"; categories]);
+        object["spec"]["versions"] = (1..=versions).map(version).collect();
+        cluster.send(&post("customresourcedefinitions", object))
+    };
+    assert!(send(0, 1, 17).unwrap_err().message.contains("categories"));
+    for number in 0..200 {
+        send(number, 50, 16).unwrap();
+    }
+    assert!(
+        send(200, 4, 1)
+            .unwrap_err()
+            .message
+            .contains("spec.versions")
+    );
+    send(200, 3, 1).unwrap();
+}
+
+#[test]
+fn the_size_of_all_api_services_is_limited() {
+    let mut cluster = Cluster::new();
+    let mut send = |number: usize| {
+        let group = format!("g{number}.test");
+        let metadata =
+            json!({"name": format!("v1.{group}"), "annotations": {"a": "x".repeat(250_000)}});
+        let spec = json!({"group": group, "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1});
+        cluster.send(&post(
+            "apiservices",
+            json!({"metadata": metadata, "spec": spec}),
+        ))
+    };
+    for number in 0..4 {
+        send(number).unwrap();
+    }
+    assert!(send(4).unwrap_err().message.contains("together"));
+}
+
+#[test]
+fn a_custom_kind_with_a_built_in_name_gets_none_of_the_built_in_steps() {
+    for kind in ["Service", "Pod", "CustomResourceDefinition"] {
+        let mut object =
+            definition(&json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}));
+        object["spec"]["names"]["kind"] = kind.into();
+        let mut cluster = Cluster::new();
+        cluster.create("customresourcedefinitions", object);
+        let created = body(&cluster.send(&thing(json!({"a": 1}))).unwrap());
+        assert_eq!(created["spec"], json!({"a": 1}), "{kind}");
+        assert!(created["status"].is_null(), "{kind}");
+    }
 }
