@@ -303,9 +303,8 @@ fn address(text: &str) -> Result<String, String> {
     let bracketed = host
         .strip_prefix('[')
         .and_then(|host| host.strip_suffix(']'));
-    let is_name_char = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     let is_host = bracketed.map_or_else(
-        || !host.is_empty() && host.chars().all(is_name_char),
+        || !host.is_empty() && kagero_ingress::has_only_host_characters(host),
         |ip| ip.parse::<Ipv6Addr>().is_ok(),
     );
     if !is_host {

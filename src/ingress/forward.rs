@@ -23,7 +23,7 @@ use crate::bodies::{ClientBody, Download, ResponseBody, text_body};
 use crate::path::{has_parent_segment, lenient_form, normalize};
 use crate::spawner::Spawner;
 use crate::table::{AddressRanges, Protocol, Route};
-use crate::upstream::Upstream;
+use crate::upstream::{Upstream, has_only_host_characters};
 use external_auth::AuthHeaders;
 
 /// The maximum number of endpoints tried for one request. If three fail, a fourth would most likely fail too.
@@ -443,9 +443,7 @@ fn is_valid_host(host: &str) -> bool {
         .and_then(|rest| rest.strip_suffix(']'));
     match address {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
-        None => name
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
+        None => has_only_host_characters(name),
     }
 }
 

@@ -35,7 +35,9 @@ pub use passwords::Users;
 pub use server::{Listeners, Observer, Proxy, Settings, bind};
 pub use spawner::{Guard, Guarded};
 pub use table::{AddressRanges, ExternalAuth, PathMatch, Protocol, Route, Rule, Table};
-pub use upstream::{ClientIdentity, connect_tls_unverified, is_remote_address};
+pub use upstream::{
+    ClientIdentity, connect_tls_unverified, has_only_host_characters, is_remote_address,
+};
 
 /// The proxy's routing rules and certificates. An update always replaces the whole `State`.
 #[derive(Debug)]

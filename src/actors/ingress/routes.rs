@@ -9,7 +9,10 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
-use kagero_ingress::{ExternalAuth, PathMatch, Protocol, Route, Rule, Users, is_remote_address};
+use kagero_ingress::{
+    ExternalAuth, PathMatch, Protocol, Route, Rule, Users, has_only_host_characters,
+    is_remote_address,
+};
 
 use super::annotations::{self, AnnotationSettings, Passwords, Tls};
 use super::passwords::UsersResult;
@@ -232,8 +235,7 @@ impl<'a> Rules<'a> {
             let is_local_address = name
                 .parse::<IpAddr>()
                 .is_ok_and(|address| !is_remote_address(address));
-            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-            if is_local_address || name.is_empty() || !name.bytes().all(is_name_byte) {
+            if is_local_address || name.is_empty() || !has_only_host_characters(name) {
                 return Err(format!(
                     "it points to {name:?}, which is not the name of another machine"
                 ));
