@@ -125,9 +125,9 @@ pub enum Protocol {
     Grpcs,
 }
 
-/// Ranges of addresses.
+/// Ranges of addresses. Clones share the list, because thousands of paths may have the same long list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AddressRanges(Vec<(IpAddr, u32)>);
+pub struct AddressRanges(Arc<[(IpAddr, u32)]>);
 
 impl AddressRanges {
     /// Parses a list like `10.0.0.0/8, 192.168.1.7`. Returns `None` if an item is neither a range nor an address.
@@ -485,5 +485,12 @@ mod tests {
         for invalid in ["", "10.0.0.0/33", "a", "10.0.0.1;10.0.0.2"] {
             assert_eq!(AddressRanges::parse(invalid), None, "{invalid}");
         }
+    }
+
+    #[test]
+    fn clones_of_address_ranges_share_their_list() {
+        let ranges = AddressRanges::parse("10.0.0.0/8").unwrap();
+        let clone = ranges.clone();
+        assert!(Arc::ptr_eq(&ranges.0, &clone.0));
     }
 }

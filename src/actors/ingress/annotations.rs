@@ -15,6 +15,15 @@ use crate::resource::validate::ingress::{NGINX_PREFIX, restricts_access};
 const DEFAULT_READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// The longest read timeout that an Ingress may set: a day, in seconds. A much larger number would overflow the clock.
 const READ_TIMEOUT_SECONDS_MAX: u64 = 86_400;
+/// The longest value of the annotations in [`REPEATED`], in bytes. A longer value closes the Ingress.
+const REPEATED_BYTES_MAX: usize = 1_024;
+/// The annotations whose value is copied for each path, or has variables that a request fills with kilobytes each.
+const REPEATED: [&str; 4] = [
+    "auth-signin",
+    "auth-url",
+    "rewrite-target",
+    "upstream-vhost",
+];
 
 /// The settings that an Ingress' annotations contain.
 #[derive(Debug, PartialEq, Eq)]
@@ -70,8 +79,16 @@ pub(super) enum Tls {
 pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> AnnotationSettings {
     let get = |name: &str| Some(annotations?.get(&format!("{NGINX_PREFIX}{name}"))?.trim());
     let is_true = |name: &str| get(name) == Some("true");
-    let text = |name: &str| get(name).filter(|text| !text.is_empty()).map(str::to_owned);
-    let mut closed_reason = annotations.and_then(unsupported_restriction);
+    let is_too_long = |name: &str| {
+        REPEATED.contains(&name) && get(name).is_some_and(|text| text.len() > REPEATED_BYTES_MAX)
+    };
+    let text = |name: &str| {
+        let text = get(name).filter(|text| !text.is_empty() && !is_too_long(name));
+        text.map(str::to_owned)
+    };
+    let too_long = REPEATED.into_iter().find(|name| is_too_long(name));
+    let unsupported = annotations.and_then(unsupported_restriction);
+    let mut closed_reason = unsupported.or(too_long.map(too_long_reason));
     let mut reject_invalid = |name: &str| {
         let reason =
             || format!("closed: the value of the annotation {NGINX_PREFIX}{name} cannot be read");
@@ -109,8 +126,6 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         }
         protocol
     });
-    let seconds =
-        get("proxy-read-timeout").and_then(|text| text.trim_end_matches('s').parse().ok());
     let tls = match () {
         () if is_true("force-ssl-redirect") => Tls::Force,
         () if is_true("ssl-redirect") => Tls::Redirect,
@@ -119,9 +134,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
     let rewrite = text("rewrite-target");
     AnnotationSettings {
         protocol,
-        read_timeout: seconds.map_or(DEFAULT_READ_TIMEOUT, |seconds: u64| {
-            Duration::from_secs(seconds.min(READ_TIMEOUT_SECONDS_MAX))
-        }),
+        read_timeout: read_timeout(get("proxy-read-timeout")),
         body_bytes_max: get("proxy-body-size")
             .and_then(parse_size)
             .filter(|bytes| *bytes > 0),
@@ -135,6 +148,17 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         rewrite,
         closed_reason,
     }
+}
+
+fn read_timeout(text: Option<&str>) -> Duration {
+    let seconds = text.and_then(|text| text.trim_end_matches('s').parse().ok());
+    seconds.map_or(DEFAULT_READ_TIMEOUT, |seconds: u64| {
+        Duration::from_secs(seconds.min(READ_TIMEOUT_SECONDS_MAX))
+    })
+}
+
+fn too_long_reason(name: &str) -> String {
+    format!("closed: the annotation {NGINX_PREFIX}{name} has more than {REPEATED_BYTES_MAX} bytes")
 }
 
 /// The reason to refuse all requests, if an annotation restricts access in a way that Kagero does not support.
@@ -248,5 +272,17 @@ mod tests {
             settings_of(&[("enable-global-auth", "false")]).closed_reason,
             None
         );
+    }
+
+    #[test]
+    fn a_long_value_that_would_be_repeated_closes_the_ingress() {
+        let longest = "a".repeat(REPEATED_BYTES_MAX);
+        let too_long = format!("{longest}a");
+        for name in REPEATED {
+            assert_eq!(settings_of(&[(name, &longest)]).closed_reason, None);
+            let settings = settings_of(&[(name, &too_long)]);
+            assert!(settings.host.is_none() && settings.rewrite.is_none());
+            assert!(settings.closed_reason.unwrap().contains(name));
+        }
     }
 }

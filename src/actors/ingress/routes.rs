@@ -19,9 +19,12 @@ use super::passwords::UsersResult;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
 use crate::resource::cache::SERVICE_NAME;
+use crate::resource::limits::without_middle;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest reason why an Ingress is closed, in bytes. The reason may quote a user's text, and each path has a copy.
+pub(super) const REASON_BYTES_MAX: usize = 512;
 
 /// Looks up Services, their endpoints, and the users for basic authentication.
 pub(super) trait Services {
@@ -138,9 +141,10 @@ impl<'a> Rules<'a> {
         let access_control = self
             .access_control(key, &settings)
             .unwrap_or_else(|reason| {
-                settings
-                    .closed_reason
-                    .get_or_insert(format!("closed: {reason}"));
+                settings.closed_reason.get_or_insert(without_middle(
+                    format!("closed: {reason}"),
+                    REASON_BYTES_MAX,
+                ));
                 AccessControl::default()
             });
         let tls_hosts: BTreeSet<String> = spec
