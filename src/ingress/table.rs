@@ -29,6 +29,9 @@ const PATTERN_SIZE_CLASSES: [usize; 7] = [
 /// The maximum total size of one host's patterns, in bytes. A request may be matched against all of these patterns. At
 /// this limit and with the longest allowed path, matching takes a few tenths of a second.
 const HOST_PATTERN_BYTES_MAX: usize = 256 << 10;
+/// The maximum memory for the patterns of all hosts, in bytes. Ten thousand typical patterns fit. Without this
+/// limit, one Ingress with a thousand hosts could take hundreds of megabytes.
+const ALL_PATTERN_BYTES_MAX: usize = 128 << 20;
 
 /// Which hosts and paths belong to a route.
 #[derive(Clone, Debug)]
@@ -195,6 +198,7 @@ impl Table {
     pub fn new(rules: Vec<Rule>) -> (Self, Vec<String>) {
         let (mut hosts, mut errors) = (BTreeMap::<String, Vec<Entry>>::new(), Vec::new());
         let mut bytes_by_host = BTreeMap::<String, usize>::new();
+        let mut free_bytes = ALL_PATTERN_BYTES_MAX;
         for rule in rules {
             let pattern = match &rule.path {
                 PathMatch::Pattern(text) => match compile(text) {
@@ -207,6 +211,16 @@ impl Table {
                             ));
                             continue;
                         }
+                        // A search keeps the positions of all groups for each state of the pattern. That takes the
+                        // pattern's size again for each group. The whole match counts as a group.
+                        let memory_bytes = bytes * (1 + pattern.captures_len());
+                        if memory_bytes > free_bytes {
+                            errors.push(format!(
+                                "{text}: the patterns of all hosts are too large together"
+                            ));
+                            continue;
+                        }
+                        free_bytes -= memory_bytes;
                         *host_bytes += bytes;
                         Some(pattern)
                     }
@@ -492,5 +506,14 @@ mod tests {
         let ranges = AddressRanges::parse("10.0.0.0/8").unwrap();
         let clone = ranges.clone();
         assert!(Arc::ptr_eq(&ranges.0, &clone.0));
+    }
+
+    #[test]
+    fn the_memory_for_the_patterns_of_all_hosts_is_limited() {
+        let many_groups = PathMatch::Pattern("(a)".repeat(300));
+        let rules = (0..100).map(|host| rule(&format!("h{host}"), many_groups.clone(), "r"));
+        let (table, errors) = Table::new(rules.collect());
+        assert!((1..50).contains(&table.hosts.len()));
+        assert!(errors[0].contains("all hosts"), "{errors:?}");
     }
 }
