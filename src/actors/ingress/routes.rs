@@ -1,6 +1,6 @@
 //! Turns Ingresses, Services and EndpointSlices into the rules of the proxy. This file does no I/O.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -25,6 +25,11 @@ use crate::resource::limits::without_middle;
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest reason why an Ingress is closed, in bytes. The reason may quote a user's text, and each path has a copy.
 pub(super) const REASON_BYTES_MAX: usize = 512;
+/// The number of endpoints in the lists of all Service ports together. They take about 60 MB. Without a limit, one
+/// EndpointSlice of 30 KB with 100 ports would take 6 MB.
+const ALL_ENDPOINTS_MAX: usize = 1_000_000;
+/// The number of endpoints that each further Service port gets after [`ALL_ENDPOINTS_MAX`] is reached.
+const PORT_ENDPOINTS_MIN: usize = 16;
 
 /// Looks up Services, their endpoints, and the users for basic authentication.
 pub(super) trait Services {
@@ -108,6 +113,8 @@ pub(super) struct Rules<'a> {
     defaults: Vec<Rule>,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
+    /// What is left of [`ALL_ENDPOINTS_MAX`].
+    free_endpoints: Cell<usize>,
 }
 
 impl<'a> Rules<'a> {
@@ -118,6 +125,7 @@ impl<'a> Rules<'a> {
             paths: Vec::new(),
             defaults: Vec::new(),
             endpoints: RefCell::default(),
+            free_endpoints: Cell::new(ALL_ENDPOINTS_MAX),
         }
     }
 
@@ -273,7 +281,10 @@ impl<'a> Rules<'a> {
             if slices.iter().any(is_first_family) {
                 slices.retain(is_first_family);
             }
-            endpoints(&slices, port)
+            let free = self.free_endpoints.get();
+            let found = endpoints(&slices, port, free.max(PORT_ENDPOINTS_MIN));
+            self.free_endpoints.set(free.saturating_sub(found.len()));
+            found
         };
         entry.or_insert_with_key(compute).clone()
     }
@@ -387,8 +398,8 @@ fn path_match(
 }
 
 /// The addresses of a port's ready endpoints. If no endpoint is ready, returns the terminating endpoints that still
-/// serve.
-fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
+/// serve. Returns at most `count_max` addresses.
+fn endpoints(slices: &[Arc<EndpointSlice>], port: &str, count_max: usize) -> Arc<[String]> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
         let ports = slice.ports.iter().flatten();
@@ -406,6 +417,9 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
                 (false, true) => &mut terminating,
                 (false, false) => continue,
             };
+            if list.len() >= count_max {
+                continue;
+            }
             // All addresses of an endpoint belong to the same pod, so the first address is enough.
             let address = endpoint.addresses.first();
             if let Some(ip) = address.and_then(|address| address.parse::<IpAddr>().ok()) {

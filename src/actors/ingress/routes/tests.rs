@@ -296,3 +296,22 @@ fn authentication_applies_to_every_path_of_an_ingress() {
             .contains("auth-…")
     );
 }
+
+#[test]
+fn a_port_gets_few_endpoints_after_the_limit_for_all_ports_is_reached() {
+    let addresses: Vec<String> = (1..=100).map(|last| format!("10.0.0.{last}")).collect();
+    let endpoints: Vec<_> = addresses
+        .iter()
+        .map(|ip| (ip.as_str(), json!({})))
+        .collect();
+    let services = web(&endpoints);
+    let spec = json!({"defaultBackend": backend_to("web", json!({"number": 80}))});
+    let ingress: Ingress = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+    for (free, expected, left) in [(130, 100, 30), (30, 30, 0), (0, PORT_ENDPOINTS_MIN, 0)] {
+        let mut rules = Rules::new(&services);
+        rules.free_endpoints.set(free);
+        rules.add(&ObjectKey::new("default", "i"), &ingress);
+        assert_eq!(rules.free_endpoints.get(), left);
+        assert_eq!(rules.into_rules()[0].route.endpoints.len(), expected);
+    }
+}
