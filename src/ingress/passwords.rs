@@ -29,8 +29,8 @@ const CRYPT_ALPHABET: &[u8; 64] =
 /// The users of a route with basic authentication.
 pub struct Users {
     realm: HeaderValue,
-    /// Password hashes by user name.
-    hashes: BTreeMap<String, Hash>,
+    /// Password hashes by user name. All Ingresses that name the same Secret share them.
+    hashes: Arc<BTreeMap<String, Hash>>,
     /// The key that selects the decoy hash for an unknown name (see `decoy`). The key is derived from the password hashes,
     /// so it is secret, and the same on all nodes.
     decoy_key: hmac::Key,
@@ -60,6 +60,13 @@ impl fmt::Debug for Users {
     }
 }
 
+/// The `WWW-Authenticate` header for a realm.
+fn realm_header(realm: &str) -> Result<HeaderValue, String> {
+    let realm: String = realm.chars().filter(|c| *c != '"' && *c != '\\').collect();
+    let header = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
+    header.map_err(|_| "the realm has control characters".to_owned())
+}
+
 impl Users {
     /// Reads lines like `name:$apr1$salt$hash`. The error says what cannot be used.
     pub fn parse(realm: &str, file: &str) -> Result<Self, String> {
@@ -85,12 +92,21 @@ impl Users {
                 )),
             }
         });
-        let realm: String = realm.chars().filter(|c| *c != '"' && *c != '\\').collect();
-        let realm = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
         Ok(Self {
-            realm: realm.map_err(|_| "the realm has control characters")?,
-            hashes: hashes.collect::<Result<_, String>>()?,
+            realm: realm_header(realm)?,
+            hashes: Arc::new(hashes.collect::<Result<_, String>>()?),
             decoy_key: hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()),
+            verified: Mutex::default(),
+            check_permit: Arc::new(Semaphore::new(1)),
+        })
+    }
+
+    /// The same users for another realm. The hashes are shared, not copied.
+    pub fn with_realm(&self, realm: &str) -> Result<Self, String> {
+        Ok(Self {
+            realm: realm_header(realm)?,
+            hashes: self.hashes.clone(),
+            decoy_key: self.decoy_key.clone(),
             verified: Mutex::default(),
             check_permit: Arc::new(Semaphore::new(1)),
         })
@@ -365,5 +381,13 @@ mod tests {
         assert!(is_permit_held);
         let long = format!("me:{}", "a".repeat(PASSWORD_BYTES_MAX + 1));
         assert_eq!(credentials(&basic(&long)), None);
+    }
+
+    #[test]
+    fn another_realm_shares_the_hashes() {
+        let users = Users::parse("a", "").unwrap();
+        let other = users.with_realm("b").unwrap();
+        assert!(Arc::ptr_eq(&users.hashes, &other.hashes));
+        assert_eq!(other.challenge(), "Basic realm=\"b\"");
     }
 }

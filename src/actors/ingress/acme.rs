@@ -28,7 +28,7 @@ use crate::actors::replica::{Objects, Replica};
 use crate::control::{EventSource, Level, event};
 use crate::resource::cache::ingresses::is_ours;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
-use crate::store::{Revision, View};
+use crate::store::{Record, Revision, View};
 use order::{Issued, OrderError};
 
 /// How often the leader looks for certificates that must be ordered or renewed.
@@ -71,6 +71,15 @@ struct DueCertificate {
     is_renewal: bool,
 }
 
+fn challenges_record(view: &View) -> Option<&Record> {
+    view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}"))
+}
+
+/// The revision that [`challenges`] returns. This function does not parse the responses.
+pub(super) fn challenges_revision(view: &View) -> Revision {
+    challenges_record(view).map_or(0, |record| record.mod_revision)
+}
+
 /// The responses to the ACME server's challenges, by token, and the revision at which they were written.
 pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
     #[derive(Deserialize)]
@@ -78,7 +87,7 @@ pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
         #[serde(default)]
         data: BTreeMap<String, String>,
     }
-    let Some(record) = view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}")) else {
+    let Some(record) = challenges_record(view) else {
         return (0, BTreeMap::new());
     };
     let tokens = serde_json::from_slice(&record.value).unwrap_or(Tokens {

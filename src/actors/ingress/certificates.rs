@@ -75,10 +75,12 @@ impl Secrets {
         })
     }
 
-    /// Whether a Secret has changed since it was read.
-    pub(super) fn have_changed(&self, view: &View) -> bool {
-        let mut entries = self.cache.iter();
-        entries.any(|(key, entry)| revision(view, key) != entry.revision)
+    /// Whether one of these Secrets was read, and has changed since then.
+    pub(super) fn have_changed(&self, view: &View, secrets: &BTreeSet<ObjectKey>) -> bool {
+        secrets.iter().any(|key| {
+            let entry = self.cache.get(key);
+            entry.is_some_and(|entry| revision(view, key) != entry.revision)
+        })
     }
 
     /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable. Yields
@@ -203,7 +205,8 @@ mod tests {
 
         let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
         let mut refresh = |store: &Store| {
-            let changed = secrets.have_changed(&store.view());
+            let changed =
+                secrets.have_changed(&store.view(), &[ObjectKey::new("default", "cert")].into());
             let ingresses = std::iter::once((&key, &ingress));
             let view = store.view();
             let found = secrets.certificates(&view, ingresses).now_or_never();

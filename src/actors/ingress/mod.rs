@@ -231,10 +231,14 @@ impl IngressServer {
             let service = slice.and_then(|slice| routes::service_of(slice));
             services.extend(self.slice_index.assign(&key, service));
         }
+        // Ingresses may name a million Secrets, so only the changed Secrets are looked up.
+        let Some(secrets) = secrets::changed(news) else {
+            return true;
+        };
         affects_proxy
-            || self.secrets.have_changed(&news.view)
-            || self.users.have_changed(&news.view)
-            || acme::challenges(&news.view).0 != self.challenges_revision
+            || self.secrets.have_changed(&news.view, &secrets)
+            || self.users.have_changed(&news.view, &secrets)
+            || acme::challenges_revision(&news.view) != self.challenges_revision
             || !self.used_services.is_disjoint(&services)
     }
 

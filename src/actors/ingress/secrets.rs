@@ -1,5 +1,8 @@
 //! Finds Secrets in the store.
 
+use std::collections::BTreeSet;
+
+use crate::actors::replica::News;
 use crate::resource::ObjectKey;
 use crate::store::{Revision, View};
 
@@ -12,4 +15,12 @@ pub(super) fn store_key(secret: &ObjectKey) -> String {
 pub(super) fn revision(view: &View, secret: &ObjectKey) -> Revision {
     let record = view.get(&store_key(secret));
     record.map_or(0, |record| record.mod_revision)
+}
+
+/// The Secrets that were written or deleted in an update. `None` if all of the state is new.
+pub(super) fn changed(news: &News) -> Option<BTreeSet<ObjectKey>> {
+    let keys = news.changes()?.keys();
+    let names = keys.filter_map(|key| key.strip_prefix("secrets/")?.split_once('/'));
+    let secrets = names.map(|(namespace, name)| ObjectKey::new(namespace, name));
+    Some(secrets.collect())
 }
