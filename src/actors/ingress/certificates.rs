@@ -9,7 +9,6 @@ use kagero_ingress::{CertificateError, Certificates, parse};
 use rustls::sign::CertifiedKey;
 use serde::Deserialize;
 
-use super::RULES_PER_YIELD;
 use super::routes::oldest_first;
 use super::secrets::{revision, store_key};
 use crate::resource::ObjectKey;
@@ -83,25 +82,18 @@ impl Secrets {
         })
     }
 
-    /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable. Yields
-    /// regularly, so that other tasks on the node's thread can run.
-    pub(super) async fn certificates<'a>(
+    /// Returns the certificates for these Ingresses, and the Secrets that were newly found to be unusable.
+    pub(super) fn certificates<'a>(
         &mut self,
         view: &View,
         ingresses: impl Iterator<Item = (&'a ObjectKey, &'a Arc<Ingress>)>,
     ) -> (Certificates, Vec<Unusable>) {
         let (mut hosts, mut unusable) = (BTreeMap::new(), Vec::new());
         let mut old_cache = std::mem::take(&mut self.cache);
-        let mut work_since_yield = 0;
         // The oldest Ingress comes first, so that a newer Ingress cannot replace the certificate of an older one's
         // host.
         for (ingress, object) in oldest_first(ingresses.collect()) {
             for (secret, names) in secrets_of(ingress, object) {
-                work_since_yield += 1 + names.len();
-                if work_since_yield >= RULES_PER_YIELD {
-                    work_since_yield = 0;
-                    tokio::task::yield_now().await;
-                }
                 let current_revision = revision(view, &secret);
                 let cached = old_cache
                     .remove(&secret)
@@ -157,7 +149,6 @@ fn load(view: &View, secret: &ObjectKey) -> Result<Option<Arc<CertifiedKey>>, St
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt;
     use serde_json::json;
 
     use super::*;
@@ -185,7 +176,7 @@ mod tests {
         put(&mut store, &json!({}));
         let view = store.view();
         let found = secrets.certificates(&view, both.iter().map(|(key, ingress)| (key, ingress)));
-        let (_, unusable) = found.now_or_never().unwrap();
+        let (_, unusable) = found;
         assert_eq!(unusable[0].ingress.name, "old");
     }
 
@@ -209,8 +200,7 @@ mod tests {
                 secrets.have_changed(&store.view(), &[ObjectKey::new("default", "cert")].into());
             let ingresses = std::iter::once((&key, &ingress));
             let view = store.view();
-            let found = secrets.certificates(&view, ingresses).now_or_never();
-            let (_, unusable) = found.unwrap();
+            let (_, unusable) = secrets.certificates(&view, ingresses);
             (
                 changed,
                 unusable

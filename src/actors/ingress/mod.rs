@@ -11,45 +11,41 @@ mod certificates;
 mod passwords;
 mod routes;
 mod secrets;
+mod sources;
 #[cfg(test)]
 mod tests;
 mod validity;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Recipient;
-use k8s_openapi::api::core::v1::{Node, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
-use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kagero_ingress::{Guarded, Listeners, Proxy, Rule, Settings, State, Table, bind};
+use kagero_ingress::{Guarded, Listeners, Proxy, Settings, State, bind};
 use serde::Deserialize;
 use serde_json::json;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::metrics::IngressMetrics;
 use super::protocol::messages::Submit;
 use super::raft::cluster_view::ClusterView;
-use super::replica::{News, Objects, Replica};
-use super::services::slices::SliceIndex;
+use super::replica::Replica;
 use crate::control::{EventSource, Level, event};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::timers;
 use crate::env::workers::contain_future;
 use crate::raft::PeerId;
-use crate::resource::cache::ingresses::{SERVES_INGRESS, is_ours, serves};
+use crate::resource::cache::ingresses::{SERVES_INGRESS, serves};
 use crate::resource::cache::nodes::INCARNATION;
 use crate::resource::{ObjectKey, Request, Writer};
 use crate::store::{Revision, View};
-use certificates::{Secrets, Unusable};
-use passwords::{UserLists, UsersResult};
-use routes::Rules;
+use certificates::Unusable;
+use sources::Sources;
 
 /// How often the server tries again to bind a busy port, and repeats a write that had no effect.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -58,8 +54,6 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const PORT_BUSY_REPORT_DELAY: Duration = Duration::from_secs(10);
 /// The longest pause between two rebuilds of the routing table.
 const REBUILD_DELAY_MAX: Duration = Duration::from_secs(1);
-/// The number of rules built before yielding to other tasks. Building them takes a few milliseconds.
-const RULES_PER_YIELD: usize = 1_000;
 /// The maximum number of proxy threads. One thread handles tens of thousands of requests per second.
 const THREADS_MAX: usize = 4;
 /// The maximum number of client connections.
@@ -131,17 +125,8 @@ struct IngressServer {
     options: IngressOptions,
     connections_max: usize,
     deps: Dependencies,
-    ingresses: Objects<Ingress>,
-    classes: Objects<IngressClass>,
-    services: Objects<Service>,
-    slices: Objects<EndpointSlice>,
-    slice_index: SliceIndex,
-    /// The Services that the served Ingresses route to.
-    used_services: BTreeSet<ObjectKey>,
-    secrets: Secrets,
-    users: UserLists,
-    /// The revision of the ACME challenge responses that the proxy has.
-    challenges_revision: Revision,
+    /// Another thread holds the lock while it builds the proxy's state.
+    sources: Arc<Mutex<Sources>>,
     proxy: Option<Proxy>,
     /// While the ports cannot be bound: since when, and whether an Event has reported the problem.
     ports_busy: Option<(Instant, bool)>,
@@ -174,15 +159,7 @@ impl IngressServer {
             options,
             connections_max,
             deps,
-            ingresses: Objects::new("ingresses.networking.k8s.io"),
-            classes: Objects::new("ingressclasses.networking.k8s.io"),
-            services: Objects::new("services"),
-            slices: Objects::new("endpointslices.discovery.k8s.io"),
-            slice_index: SliceIndex::default(),
-            used_services: BTreeSet::new(),
-            secrets: Secrets::new()?,
-            users: UserLists::default(),
-            challenges_revision: 0,
+            sources: Arc::new(Mutex::new(Sources::new()?)),
             proxy: None,
             ports_busy: None,
             announced_revision: 0,
@@ -199,10 +176,11 @@ impl IngressServer {
             tokio::select! {
                 news = replica.next() => {
                     let Some(news) = news else { return };
-                    if self.apply_changes(&news).await {
+                    let affects_proxy = self.sources.lock().await.apply_changes(&news).await;
+                    if affects_proxy {
                         let began = Instant::now();
                         self.update_proxy(&news.view).await;
-                        // Pause for as long as the rebuild took, so that rebuilding uses at most half of the thread's
+                        // Pause for as long as the rebuild took, so that rebuilding uses at most half of a processor's
                         // time.
                         sleep(began.elapsed().min(REBUILD_DELAY_MAX)).await;
                     }
@@ -221,98 +199,37 @@ impl IngressServer {
         }
     }
 
-    /// Applies the changes of the state. Returns whether they affect the proxy.
-    async fn apply_changes(&mut self, news: &News) -> bool {
-        let mut affects_proxy = !self.ingresses.update_yielding(news).await.is_empty();
-        affects_proxy |= !self.classes.update(news).is_empty();
-        let mut services = self.services.update_yielding(news).await;
-        for key in self.slices.update_yielding(news).await {
-            let slice = self.slices.get(&key);
-            let service = slice.and_then(|slice| routes::service_of(slice));
-            services.extend(self.slice_index.assign(&key, service));
-        }
-        // Ingresses may name a million Secrets, so only the changed Secrets are looked up.
-        let Some(secrets) = secrets::changed(news) else {
-            return true;
-        };
-        affects_proxy
-            || self.secrets.have_changed(&news.view, &secrets)
-            || self.users.have_changed(&news.view, &secrets)
-            || acme::challenges_revision(&news.view) != self.challenges_revision
-            || !self.used_services.is_disjoint(&services)
-    }
-
-    /// Builds the rules of these Ingresses, and lists the Services that they route to. There may be hundreds of
-    /// thousands of rules, so this yields regularly to the other tasks on the node's thread.
-    async fn rules(
-        &self,
-        ingresses: Vec<(&ObjectKey, &Arc<Ingress>)>,
-    ) -> (Vec<Rule>, BTreeSet<ObjectKey>) {
-        let (mut rules, mut used_services) = (Rules::new(self), BTreeSet::new());
-        let mut yield_at = RULES_PER_YIELD;
-        for (key, ingress) in routes::oldest_first(ingresses) {
-            used_services.extend(routes::backends(key, ingress, self));
-            rules.add(key, ingress);
-            if rules.len() >= yield_at {
-                yield_at = rules.len() + RULES_PER_YIELD;
-                tokio::task::yield_now().await;
-            }
-        }
-        (rules.into_rules(), used_services)
-    }
-
     /// Gives the proxy the newest state, and starts or stops the proxy.
     async fn update_proxy(&mut self, view: &View) {
-        let classes = &self.classes;
-        let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
-        let served = self
-            .ingresses
-            .iter()
-            .filter(|(_, ingress)| is_ours(ingress, find_class));
-        let served: Vec<_> = served.collect();
-        if served.is_empty() {
-            if self.proxy.take().is_some() {
-                tracing::info!("there is no Ingress any more; the ports are free");
-            }
-            self.ports_busy = None;
-            self.used_services.clear();
-            return;
+        let mut sources = self.sources.clone().lock_owned().await;
+        // A cluster without Ingresses needs no other thread.
+        if sources.is_empty() {
+            return self.stop_proxy();
         }
-        let password_settings = served.iter().filter_map(|(key, ingress)| {
-            let settings = annotations::read(ingress.metadata.annotations.as_ref());
-            Some((key.namespace.clone(), settings.passwords?))
-        });
-        self.users.read(view, password_settings);
-        let (rules, used_services) = self.rules(served.clone()).await;
-        self.used_services = used_services;
+        let own_view = view.clone();
         #[expect(
             clippy::disallowed_methods,
-            reason = "no simulation has an Ingress, and compiling untrusted patterns may take a second"
+            reason = "no simulation has an Ingress, and users' Ingresses may need seconds"
         )]
-        let table = tokio::task::spawn_blocking(move || Table::new(rules)).await;
-        let Ok((table, invalid_patterns)) = table else {
+        let built = tokio::task::spawn_blocking(move || sources.build(&own_view)).await;
+        let Ok(built) = built else {
             return tracing::error!("Ingresses cannot be read; the previous routes stay in use");
         };
-        for pattern in invalid_patterns {
-            tracing::warn!(
-                pattern,
-                "an Ingress has a path that cannot be used as a regular expression"
-            );
-        }
-        let (revision, challenges) = acme::challenges(view);
-        let certificates = self.secrets.certificates(view, served.into_iter());
-        let (certificates, unusable) = certificates.await;
-        self.challenges_revision = revision;
-        let state = State {
-            table,
-            certificates,
-            challenges,
+        let Some((state, unusable)) = built else {
+            return self.stop_proxy();
         };
         match &self.proxy {
             Some(proxy) => proxy.set(state),
             None => self.start_proxy(state, view),
         }
-        self.report_unusable_secrets(&unusable);
+        self.report_unusable_secrets(&unusable).await;
+    }
+
+    fn stop_proxy(&mut self) {
+        if self.proxy.take().is_some() {
+            tracing::info!("there is no Ingress any more; the ports are free");
+        }
+        self.ports_busy = None;
     }
 
     fn start_proxy(&mut self, state: State, view: &View) {
@@ -420,10 +337,11 @@ impl IngressServer {
     }
 
     /// Writes an Event for each unusable Secret. Only the leader does so, because all nodes see the same Secrets.
-    fn report_unusable_secrets(&mut self, unusable: &[Unusable]) {
-        let known = self.deps.known.borrow();
-        let leads = known.as_ref().is_some_and(|known| known.soft_state.leads);
-        drop(known);
+    async fn report_unusable_secrets(&mut self, unusable: &[Unusable]) {
+        let leads = {
+            let known = self.deps.known.borrow();
+            known.as_ref().is_some_and(|known| known.soft_state.leads)
+        };
         for Unusable {
             secret,
             ingress,
@@ -433,17 +351,13 @@ impl IngressServer {
             let message =
                 format!("Secret {secret} does not contain a certificate and its key: {reason}");
             tracing::warn!(%ingress, message);
-            let Some(meta) = self
-                .ingresses
-                .get(ingress)
-                .map(|object| object.metadata.clone())
-            else {
+            let Some(object) = self.sources.lock().await.ingress(ingress) else {
                 continue;
             };
             self.write_event(
                 "Ingress",
                 "networking.k8s.io/v1",
-                &meta,
+                &object.metadata,
                 "BadCertificate",
                 &message,
             );
@@ -474,23 +388,6 @@ impl IngressServer {
     /// [`RETRY_INTERVAL`]. A lost Event is not repeated.
     fn write(&self, request: Request) {
         self.deps.submit.do_send(Submit(vec![request]));
-    }
-}
-
-impl routes::Services for IngressServer {
-    fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
-        self.services.get(key).cloned()
-    }
-
-    fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
-        let slices = self.slice_index.of(key);
-        slices
-            .filter_map(|slice| self.slices.get(slice).cloned())
-            .collect()
-    }
-
-    fn users(&self, namespace: &str, passwords: &annotations::Passwords) -> UsersResult {
-        self.users.get(namespace, passwords)
     }
 }
 

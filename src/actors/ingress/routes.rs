@@ -105,8 +105,7 @@ pub(super) fn oldest_first<'a>(
 /// Endpoint addresses, by Service and port name.
 type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 
-/// The proxy rules of all Ingresses. The caller adds one Ingress at a time and can yield in between, because adding
-/// thousands at once would block the node's thread.
+/// The proxy rules of all Ingresses.
 pub(super) struct Rules<'a> {
     services: &'a dyn Services,
     paths: Vec<Rule>,
@@ -127,11 +126,6 @@ impl<'a> Rules<'a> {
             endpoints: RefCell::default(),
             free_endpoints: Cell::new(ALL_ENDPOINTS_MAX),
         }
-    }
-
-    /// The number of rules.
-    pub(super) fn len(&self) -> usize {
-        self.paths.len() + self.defaults.len()
     }
 
     /// All rules.

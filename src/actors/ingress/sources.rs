@@ -1,0 +1,141 @@
+//! [`Sources`] holds the objects from which the proxy's state is built, and builds that state.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
+use kagero_ingress::{CertificateError, State, Table};
+
+use super::certificates::{Secrets, Unusable};
+use super::passwords::{UserLists, UsersResult};
+use super::routes::{self, Rules};
+use super::{acme, annotations, secrets};
+use crate::actors::replica::{News, Objects};
+use crate::actors::services::slices::SliceIndex;
+use crate::resource::ObjectKey;
+use crate::resource::cache::ingresses::is_ours;
+use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
+use crate::store::{Revision, View};
+
+/// The number of unusable paths that one build logs. There may be thousands, and each build finds them again.
+const LOGGED_PATHS_MAX: usize = 10;
+
+/// The Ingresses, and the objects that they refer to.
+pub(super) struct Sources {
+    ingresses: Objects<Ingress>,
+    classes: Objects<IngressClass>,
+    services: Objects<Service>,
+    slices: Objects<EndpointSlice>,
+    slice_index: SliceIndex,
+    /// The Services that the served Ingresses route to.
+    used_services: BTreeSet<ObjectKey>,
+    secrets: Secrets,
+    users: UserLists,
+    /// The revision of the ACME challenge responses that the proxy has.
+    challenges_revision: Revision,
+}
+
+impl Sources {
+    pub(super) fn new() -> Result<Self, CertificateError> {
+        Ok(Self {
+            ingresses: Objects::new("ingresses.networking.k8s.io"),
+            classes: Objects::new("ingressclasses.networking.k8s.io"),
+            services: Objects::new("services"),
+            slices: Objects::new("endpointslices.discovery.k8s.io"),
+            slice_index: SliceIndex::default(),
+            used_services: BTreeSet::new(),
+            secrets: Secrets::new()?,
+            users: UserLists::default(),
+            challenges_revision: 0,
+        })
+    }
+
+    /// Whether the cluster has no Ingress.
+    pub(super) fn is_empty(&self) -> bool {
+        self.ingresses.iter().next().is_none()
+    }
+
+    pub(super) fn ingress(&self, key: &ObjectKey) -> Option<Arc<Ingress>> {
+        self.ingresses.get(key).cloned()
+    }
+
+    /// Applies the changes of the state. Returns whether they affect the proxy.
+    pub(super) async fn apply_changes(&mut self, news: &News) -> bool {
+        let mut affects_proxy = !self.ingresses.update_yielding(news).await.is_empty();
+        affects_proxy |= !self.classes.update(news).is_empty();
+        let mut services = self.services.update_yielding(news).await;
+        for key in self.slices.update_yielding(news).await {
+            let slice = self.slices.get(&key);
+            let service = slice.and_then(|slice| routes::service_of(slice));
+            services.extend(self.slice_index.assign(&key, service));
+        }
+        // Ingresses may name a million Secrets, so only the changed Secrets are looked up.
+        let Some(secrets) = secrets::changed(news) else {
+            return true;
+        };
+        affects_proxy
+            || self.secrets.have_changed(&news.view, &secrets)
+            || self.users.have_changed(&news.view, &secrets)
+            || acme::challenges_revision(&news.view) != self.challenges_revision
+            || !self.used_services.is_disjoint(&services)
+    }
+
+    /// Builds the proxy's state, and lists the Secrets that were newly found to be unusable. `None` if Kagero serves no
+    /// Ingress. This may take seconds, so it must not run on the node's thread.
+    pub(super) fn build(&mut self, view: &View) -> Option<(State, Vec<Unusable>)> {
+        let classes = &self.classes;
+        let find_class = |class: &str| classes.get(&ObjectKey::new("", class)).map(AsRef::as_ref);
+        let served = self
+            .ingresses
+            .iter()
+            .filter(|(_, ingress)| is_ours(ingress, find_class));
+        let served: Vec<_> = served.collect();
+        let password_settings = served.iter().filter_map(|(key, ingress)| {
+            let settings = annotations::read(ingress.metadata.annotations.as_ref());
+            Some((key.namespace.clone(), settings.passwords?))
+        });
+        self.users.read(view, password_settings);
+        let (mut rules, mut used_services) = (Rules::new(&*self), BTreeSet::new());
+        for (key, ingress) in routes::oldest_first(served.clone()) {
+            used_services.extend(routes::backends(key, ingress, &*self));
+            rules.add(key, ingress);
+        }
+        let (table, invalid_patterns) = Table::new(rules.into_rules());
+        self.used_services = used_services;
+        for pattern in invalid_patterns.into_iter().take(LOGGED_PATHS_MAX) {
+            let pattern = without_middle(pattern, CAUSE_BYTES_MAX);
+            tracing::warn!(
+                pattern,
+                "an Ingress has a path that cannot be used as a regular expression"
+            );
+        }
+        let (revision, challenges) = acme::challenges(view);
+        self.challenges_revision = revision;
+        let (certificates, unusable) = self.secrets.certificates(view, served.iter().copied());
+        let state = State {
+            table,
+            certificates,
+            challenges,
+        };
+        (!served.is_empty()).then_some((state, unusable))
+    }
+}
+
+impl routes::Services for Sources {
+    fn service(&self, key: &ObjectKey) -> Option<Arc<Service>> {
+        self.services.get(key).cloned()
+    }
+
+    fn slices(&self, key: &ObjectKey) -> Vec<Arc<EndpointSlice>> {
+        let slices = self.slice_index.of(key);
+        slices
+            .filter_map(|slice| self.slices.get(slice).cloned())
+            .collect()
+    }
+
+    fn users(&self, namespace: &str, passwords: &annotations::Passwords) -> UsersResult {
+        self.users.get(namespace, passwords)
+    }
+}
