@@ -126,11 +126,6 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         }
         protocol
     });
-    let tls = match () {
-        () if is_true("force-ssl-redirect") => Tls::Force,
-        () if is_true("ssl-redirect") => Tls::Redirect,
-        () => Tls::Optional,
-    };
     let rewrite = text("rewrite-target");
     AnnotationSettings {
         protocol,
@@ -138,7 +133,7 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         body_bytes_max: get("proxy-body-size")
             .and_then(parse_size)
             .filter(|bytes| *bytes > 0),
-        tls,
+        tls: tls(is_true),
         allowed_from,
         denied_from,
         passwords,
@@ -147,6 +142,14 @@ pub(super) fn read(annotations: Option<&BTreeMap<String, String>>) -> Annotation
         has_patterns: is_true("use-regex") || rewrite.is_some(),
         rewrite,
         closed_reason,
+    }
+}
+
+fn tls(is_true: impl Fn(&str) -> bool) -> Tls {
+    match () {
+        () if is_true("force-ssl-redirect") => Tls::Force,
+        () if is_true("ssl-redirect") => Tls::Redirect,
+        () => Tls::Optional,
     }
 }
 
@@ -279,8 +282,8 @@ mod tests {
         let longest = "a".repeat(REPEATED_BYTES_MAX);
         let too_long = format!("{longest}a");
         for name in REPEATED {
-            assert_eq!(settings_of(&[(name, &longest)]).closed_reason, None);
-            let settings = settings_of(&[(name, &too_long)]);
+            assert_eq!(settings_of(&[(name, longest.as_str())]).closed_reason, None);
+            let settings = settings_of(&[(name, too_long.as_str())]);
             assert!(settings.host.is_none() && settings.rewrite.is_none());
             assert!(settings.closed_reason.unwrap().contains(name));
         }

@@ -175,8 +175,8 @@ mod tests {
         let (mut store, mut secrets) = (Store::new(), Secrets::new().unwrap());
         put(&mut store, &json!({}));
         let view = store.view();
-        let found = secrets.certificates(&view, both.iter().map(|(key, ingress)| (key, ingress)));
-        let (_, unusable) = found;
+        let ingresses = both.iter().map(|(key, ingress)| (key, ingress));
+        let (_, unusable) = secrets.certificates(&view, ingresses);
         assert_eq!(unusable[0].ingress.name, "old");
     }
 
