@@ -186,7 +186,7 @@ impl Certifier {
             let Some(view) = newest_view.as_ref().filter(|_| leads) else {
                 continue;
             };
-            if let Some(next) = self.next_due(view) {
+            if let Some(next) = self.next_due(view).await {
                 self.order(next, view).await;
             }
             // Give the replica time to apply the writes before the next check.
@@ -194,7 +194,8 @@ impl Certifier {
         }
     }
 
-    fn next_due(&mut self, view: &View) -> Option<DueCertificate> {
+    /// Finds the next certificate to order. Ingresses may name a million hosts, so this uses another thread.
+    async fn next_due(&mut self, view: &View) -> Option<DueCertificate> {
         let find_class = |class: &str| {
             let class = self.classes.get(&ObjectKey::new("", class));
             class.map(AsRef::as_ref)
@@ -203,17 +204,28 @@ impl Certifier {
             .ingresses
             .iter()
             .filter(|(_, ingress)| is_ours(ingress, find_class));
-        let served = served.map(|(key, ingress)| (key, &**ingress));
-        let due = due_certificates(served, view, self.deps.clock.wall());
-        self.backoffs
-            .retain(|secret, _| due.iter().any(|due| due.secret == *secret));
-        let now = Instant::now();
-        let is_backoff_over = |due: &DueCertificate| {
-            self.backoffs
-                .get(&due.secret)
-                .is_none_or(|(_, at)| *at <= now)
+        let served = served.map(|(key, ingress)| (key.clone(), ingress.clone()));
+        let served: Vec<_> = served.collect();
+        let (view, wall, now) = (view.clone(), self.deps.clock.wall(), Instant::now());
+        let mut backoffs = self.backoffs.clone();
+        let search = move || {
+            let ingresses = served.iter().map(|(key, ingress)| (key, &**ingress));
+            let due = due_certificates(ingresses, &view, wall);
+            let due_secrets: BTreeSet<_> = due.iter().map(|due| due.secret.clone()).collect();
+            backoffs.retain(|secret, _| due_secrets.contains(secret));
+            let is_backoff_over =
+                |due: &DueCertificate| backoffs.get(&due.secret).is_none_or(|(_, at)| *at <= now);
+            let next = due.into_iter().find(is_backoff_over);
+            (next, backoffs)
         };
-        due.into_iter().find(is_backoff_over)
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "no simulation orders certificates"
+        )]
+        let found = tokio::task::spawn_blocking(search).await;
+        let (next, backoffs) = found.ok()?;
+        self.backoffs = backoffs;
+        next
     }
 
     async fn order(&mut self, due: DueCertificate, view: &View) {
