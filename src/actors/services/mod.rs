@@ -157,7 +157,8 @@ impl ServiceProxy {
             let routes = routes.unwrap_or_default();
             let lists = routes.bindings.values();
             let endpoints: usize = lists.map(|backends| backends.endpoints.len()).sum();
-            work_units += 1 + endpoints / ENDPOINTS_PER_UNIT;
+            let listed: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+            work_units += 1 + endpoints.max(listed) / ENDPOINTS_PER_UNIT;
             if routes.left_out > 0 && self.table.left_out(&key) == 0 {
                 let left_out = routes.left_out;
                 warnings.push(format!("Service {key} has too many endpoints: {left_out} get no connections from this node"));

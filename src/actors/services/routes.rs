@@ -61,6 +61,11 @@ impl Slice {
         }
     }
 
+    /// The number of endpoints.
+    pub(super) fn endpoint_count(&self) -> usize {
+        self.endpoints.as_ref().map_or(0, Vec::len)
+    }
+
     /// The name of the Service that this slice belongs to. The Service is in the same namespace.
     pub(super) fn service(&self) -> Option<&str> {
         self.metadata.labels.get(SERVICE_NAME).map(String::as_str)
@@ -300,7 +305,9 @@ fn endpoint_groups<'a>(
             endpoints: with_addresses.collect(),
         }
     };
-    let groups = slices.iter().map(group).collect();
+    // Each port of the Service searches all groups. Without the empty groups, `max_endpoints` limits that work too.
+    let groups = slices.iter().map(group);
+    let groups = groups.filter(|group| !group.endpoints.is_empty()).collect();
     (groups, left_out)
 }
 
@@ -431,5 +438,20 @@ fn protocol(text: Option<&str>) -> Protocol {
         Some("UDP") => Protocol::Udp,
         Some("SCTP") => Protocol::Sctp,
         _ => Protocol::Tcp,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn slices_beyond_the_limit_are_not_searched_for_ports() {
+        let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.1.2"]}]});
+        let slice: Slice = serde_json::from_value(slice).unwrap();
+        let (groups, left_out) = endpoint_groups(&[&slice; 10], 3, &NodeLocation::default());
+        assert_eq!((groups.len(), left_out), (3, 7));
     }
 }
