@@ -153,12 +153,11 @@ impl ServiceProxy {
                 .collect();
             let check = service.and_then(|service| health(service, &slices, &self.location));
             self.checks.set(&key, check);
-            let routes = service.map(|service| routes(service, &slices, &self.location));
+            let free = self.table.free_backends(&key);
+            let routes = service.map(|service| routes(service, &slices, &self.location, free));
             let routes = routes.unwrap_or_default();
-            let lists = routes.bindings.values();
-            let endpoints: usize = lists.map(|backends| backends.endpoints.len()).sum();
             let listed: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
-            work_units += 1 + endpoints.max(listed) / ENDPOINTS_PER_UNIT;
+            work_units += 1 + routes.backend_count().max(listed) / ENDPOINTS_PER_UNIT;
             if routes.left_out > 0 && self.table.left_out(&key) == 0 {
                 let left_out = routes.left_out;
                 warnings.push(format!("Service {key} has too many endpoints: {left_out} get no connections from this node"));

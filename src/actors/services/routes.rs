@@ -19,6 +19,9 @@ use crate::resource::cache::SERVICE_NAME;
 /// Service, in memory and in the kernel, and all lists count. For example, a Service with ten ports may have about five
 /// thousand pods. Pods beyond the limit get no connections, and the node reports a warning.
 const BACKENDS_MAX: usize = 200_000;
+/// The number of backends that a Service may have for each endpoint in its slices, even if the node has no backends
+/// free. That is enough for a Service with five ports, and the memory stays proportional to the stored objects.
+const BACKENDS_PER_ENDPOINT_MIN: usize = 16;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
 
@@ -100,11 +103,17 @@ pub(super) struct Routes {
     /// The addresses that the cluster allocated to the Service. External addresses are not allocated, only requested.
     pub(super) cluster_ips: BTreeSet<IpAddr>,
     pub(super) name: Option<DnsService>,
-    /// The number of endpoints that get no connections because the Service exceeds [`BACKENDS_MAX`].
+    /// The number of endpoints that get no connections because the Service has too many backends.
     pub(super) left_out: usize,
 }
 
 impl Routes {
+    /// The number of backends in all bindings.
+    pub(super) fn backend_count(&self) -> usize {
+        let lists = self.bindings.values();
+        lists.map(|backends| backends.endpoints.len()).sum()
+    }
+
     /// Whether the binding's address is not a cluster IP of this Service. Another Service may then take precedence.
     pub(super) fn is_only_requested(&self, binding: Binding) -> bool {
         binding
@@ -113,8 +122,14 @@ impl Routes {
     }
 }
 
-/// Computes the routes of a Service for the node at `location`.
-pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocation) -> Routes {
+/// Computes the routes of a Service for the node at `location`. `free_backends` is the number of backends that the
+/// other Services have left.
+pub(super) fn routes(
+    service: &Service,
+    slices: &[&Slice],
+    location: &NodeLocation,
+    free_backends: usize,
+) -> Routes {
     let spec = &service.spec;
     if spec.type_.as_deref() == Some("ExternalName") {
         let target = spec.external_name.clone();
@@ -137,10 +152,13 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocati
     let (cluster_ips_max, node_ports) = (2, 1);
     let addresses_max = cluster_ips_max + outside_addresses(service).count() + node_ports;
     let list_count = addresses_max * spec.ports.iter().flatten().count().max(1);
+    let listed: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+    let backends_max = free_backends.max(listed * BACKENDS_PER_ENDPOINT_MIN);
+    let list_length_max = (backends_max.min(BACKENDS_MAX) / list_count).max(1);
     for family in families(spec) {
         let mut slices = slices.clone();
         slices.retain(|slice| slice.family() == Some(family));
-        let (groups, excess) = endpoint_groups(&slices, BACKENDS_MAX / list_count, location);
+        let (groups, excess) = endpoint_groups(&slices, list_length_max, location);
         left_out += excess;
         let ports = spec.ports.iter().flatten();
         let family_bindings: BTreeMap<_, _> = ports

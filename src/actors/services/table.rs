@@ -8,6 +8,10 @@ use super::routes::Routes;
 use crate::env::data_plane::{NameChanges, ServiceChanges};
 use crate::resource::ObjectKey;
 
+/// The number of backends of all Services together; they take about 100 MB. Beyond this limit, a Service with many ports
+/// or addresses gets fewer endpoints. Without it, each Service of 20 KB could take 5 MB on every node.
+pub(super) const ALL_BACKENDS_MAX: usize = 2_000_000;
+
 /// The routes of all Services.
 ///
 /// Invariant: `owners` has exactly the bindings that occur in `routes`. For each binding, it lists all Services that
@@ -20,6 +24,8 @@ pub(super) struct ServiceTable {
     /// The `bool` is false if the address is the Service's cluster IP, and `false` sorts first. So a cluster IP wins
     /// over an external address. Otherwise any user who may write a Service could steal other Services' connections.
     owners: BTreeMap<Binding, BTreeSet<(bool, ObjectKey)>>,
+    /// The number of backends in `routes`.
+    backend_count: usize,
 }
 
 /// Changes for the data plane.
@@ -33,6 +39,7 @@ impl ServiceTable {
     /// Sets the routes of a Service (empty for a deleted one), and adds the differences to `changes`.
     pub(super) fn set(&mut self, key: &ObjectKey, routes: Routes, changes: &mut Changes) {
         let previous = self.routes.remove(key).unwrap_or_default();
+        self.backend_count = self.backend_count - previous.backend_count() + routes.backend_count();
         if previous.name != routes.name {
             let name = ServiceName::new(&key.namespace, &key.name);
             changes.names.insert(name, routes.name.clone());
@@ -57,6 +64,12 @@ impl ServiceTable {
         if routes != Routes::default() {
             self.routes.insert(key.clone(), routes);
         }
+    }
+
+    /// How many of [`ALL_BACKENDS_MAX`] the other Services leave for this Service.
+    pub(super) fn free_backends(&self, key: &ObjectKey) -> usize {
+        let own = self.routes.get(key).map_or(0, Routes::backend_count);
+        ALL_BACKENDS_MAX.saturating_sub(self.backend_count - own)
     }
 
     /// How many endpoints of a Service get no connections.

@@ -3,9 +3,14 @@
 use kagero_pod_network::{Backends, Binding, DnsEndpoint, DnsPort, DnsService, Protocol};
 use serde_json::{Value, json};
 
-use super::routes::{NodeLocation, Routes, Service, Slice, health, routes};
-use super::table::{Changes, ServiceTable};
+use super::routes::{NodeLocation, Routes, Service, Slice, health};
+use super::table::{ALL_BACKENDS_MAX, Changes, ServiceTable};
 use crate::resource::ObjectKey;
+
+/// The routes of a node's only Service.
+fn routes(service: &Service, slices: &[&Slice], location: &NodeLocation) -> Routes {
+    super::routes::routes(service, slices, location, ALL_BACKENDS_MAX)
+}
 
 /// A Service with the address 10.43.0.20 and the port 80, named `http`; `overrides` is merged into its spec.
 fn service(overrides: Value) -> Service {
@@ -398,4 +403,27 @@ fn the_pod_network_ports_are_reserved() {
     for port in [7443, 7444] {
         assert!(reserved.contains(&([10, 0, 0, 1].into(), port)), "{port}");
     }
+}
+
+#[test]
+fn a_full_node_limits_only_services_with_many_addresses() {
+    let endpoints: Vec<_> = (1..=100).map(|last| (2, last, "ready")).collect();
+    let slice = slice(&endpoints);
+    let external: Vec<_> = (1..=100).map(|last| format!("192.0.2.{last}")).collect();
+    let (small, large) = (
+        service(json!({})),
+        service(json!({ "externalIPs": external })),
+    );
+    let without_room =
+        |service: &Service| super::routes::routes(service, &[&slice], &location(), 0);
+    assert_eq!(without_room(&small).left_out, 0);
+    assert!((101..=1_600).contains(&without_room(&large).backend_count()));
+
+    let (mut table, mut changes) = (ServiceTable::default(), Changes::default());
+    let [key, other] = ["a", "b"].map(|name| ObjectKey::new("default", name));
+    table.set(&key, routes(&large, &[&slice], &location()), &mut changes);
+    assert_eq!(table.free_backends(&key), ALL_BACKENDS_MAX);
+    assert_eq!(table.free_backends(&other), ALL_BACKENDS_MAX - 101 * 100);
+    table.set(&key, Routes::default(), &mut changes);
+    assert_eq!(table.free_backends(&other), ALL_BACKENDS_MAX);
 }
