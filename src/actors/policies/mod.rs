@@ -98,7 +98,7 @@ impl PolicyKeeper {
     pub async fn run(mut self) {
         while let Some(news) = self.replica.next().await {
             let mut has_changed = !self.policies.update_yielding(&news).await.is_empty();
-            if !self.nodes.update(&news).is_empty() {
+            if !self.nodes.update_yielding(&news).await.is_empty() {
                 let local_nodes = neighbours(&self.nodes, &self.node);
                 has_changed |= local_nodes != self.local_nodes;
                 self.local_nodes = local_nodes;

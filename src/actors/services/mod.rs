@@ -131,7 +131,7 @@ impl ServiceProxy {
             let service = found.and_then(|found| found.service());
             affected.extend(self.slice_index.assign(&slice, service));
         }
-        let nodes = self.nodes.update(news);
+        let nodes = self.nodes.update_yielding(news).await;
         if !nodes.is_empty() {
             affected.extend(self.update_location(nodes));
         }
@@ -178,19 +178,20 @@ impl ServiceProxy {
     /// Updates the addresses that Services may not use, and this node's own location, after `nodes` have changed. Returns
     /// the Services whose routes must be computed again.
     fn update_location(&mut self, nodes: BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+        let mut has_reserved_changed = false;
         for key in nodes {
-            match self.nodes.get(&key) {
-                Some(node) => self.reserved.insert(key, reserved(node)),
-                None => self.reserved.remove(&key),
-            };
+            let old = self.reserved.remove(&key).unwrap_or_default();
+            let new = self.nodes.get(&key).map(|node| reserved(node));
+            let new_addresses = new.as_deref().unwrap_or_default();
+            has_reserved_changed |= self.location.replace_reserved(&old, new_addresses);
+            self.reserved.extend(new.map(|new| (key, new)));
         }
-        let location = self.find_location();
-        if location == self.location {
+        let (local_nodes, zone) = (neighbours(&self.nodes, &self.deps.node), self.own_zone());
+        let has_moved = local_nodes != self.location.nodes || zone != self.location.zone;
+        if !has_moved && !has_reserved_changed {
             return Vec::new();
         }
-        let has_moved =
-            location.nodes != self.location.nodes || location.zone != self.location.zone;
-        self.location = location;
+        (self.location.nodes, self.location.zone) = (local_nodes, zone);
         // Each new node reserves more addresses. The reserved addresses only affect Services that have addresses outside
         // the cluster, such as a load balancer's address.
         let is_affected =
@@ -200,15 +201,11 @@ impl ServiceProxy {
         affected.map(|(key, _)| key.clone()).collect()
     }
 
-    fn find_location(&self) -> NodeLocation {
+    fn own_zone(&self) -> Option<String> {
         let key = ObjectKey::new("", &*self.deps.node);
         let own = self.nodes.get(&key);
         let labels = own.and_then(|node| node.metadata.labels.as_ref());
-        NodeLocation {
-            nodes: neighbours(&self.nodes, &self.deps.node),
-            zone: labels.and_then(|labels| labels.get(ZONE_LABEL)).cloned(),
-            reserved: self.reserved.values().flatten().copied().collect(),
-        }
+        labels.and_then(|labels| labels.get(ZONE_LABEL)).cloned()
     }
 
     /// Reports the data plane's problems.

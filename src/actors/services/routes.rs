@@ -83,11 +83,35 @@ pub(super) struct NodeLocation {
     /// The zone, if the node has one.
     pub(super) zone: Option<String>,
     /// The addresses and ports on which the cluster's own processes listen. A Service may not use these as external
-    /// addresses, because the processes could then no longer reach each other.
-    pub(super) reserved: BTreeSet<(IpAddr, u16)>,
+    /// addresses, because the processes could then no longer reach each other. The value counts how often Nodes list the
+    /// address and port, and is never 0.
+    pub(super) reserved: BTreeMap<(IpAddr, u16), usize>,
 }
 
 impl NodeLocation {
+    /// Replaces the reserved addresses of one Node. Returns whether an address became reserved or free.
+    pub(super) fn replace_reserved(
+        &mut self,
+        old: &[(IpAddr, u16)],
+        new: &[(IpAddr, u16)],
+    ) -> bool {
+        let mut has_changed = false;
+        for address in new {
+            let count = self.reserved.entry(*address).or_default();
+            has_changed |= *count == 0;
+            *count += 1;
+        }
+        for address in old {
+            let count = self.reserved.entry(*address).or_default();
+            *count = count.saturating_sub(1);
+            if *count == 0 {
+                self.reserved.remove(address);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Whether an endpoint is on this machine.
     fn is_local(&self, endpoint: &Endpoint) -> bool {
         let node = endpoint.node_name.as_ref();
@@ -261,7 +285,7 @@ fn bindings_of(
     let internal = addresses(spec).map(|address| (Some(address), port.port, &internal_backends));
     let is_unreserved = |address: &IpAddr| {
         let port = u16::try_from(port.port).unwrap_or_default();
-        !location.reserved.contains(&(*address, port))
+        !location.reserved.contains_key(&(*address, port))
     };
     let external = outside_addresses(service)
         .filter(is_unreserved)

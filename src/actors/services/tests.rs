@@ -47,7 +47,7 @@ fn location() -> NodeLocation {
     NodeLocation {
         nodes: ["n1".to_owned()].into(),
         zone: Some("z1".to_owned()),
-        reserved: [([10, 0, 0, 1].into(), 6443)].into(),
+        reserved: [(([10, 0, 0, 1].into(), 6443), 1)].into(),
     }
 }
 
@@ -426,4 +426,19 @@ fn a_full_node_limits_only_services_with_many_addresses() {
     assert_eq!(table.free_backends(&other), ALL_BACKENDS_MAX - 101 * 100);
     table.set(&key, Routes::default(), &mut changes);
     assert_eq!(table.free_backends(&other), ALL_BACKENDS_MAX);
+}
+
+#[test]
+fn an_address_stays_reserved_while_any_node_lists_it() {
+    let mut location = NodeLocation::default();
+    let ssh = [(std::net::IpAddr::from([10, 0, 0, 1]), 22)];
+    assert!(location.replace_reserved(&[], &ssh));
+    assert!(
+        !location.replace_reserved(&ssh, &ssh),
+        "the same Node again"
+    );
+    assert!(!location.replace_reserved(&[], &ssh), "a second Node");
+    assert!(!location.replace_reserved(&ssh, &[]));
+    assert!(location.replace_reserved(&ssh, &[]));
+    assert!(location.reserved.is_empty());
 }

@@ -123,7 +123,7 @@ pub async fn keep_routes(mut replica: Replica, node_name: String, data_plane: Rc
     let mode = data_plane.info().mode;
     let (mut applied, mut has_warned) = (None, false);
     while let Some(news) = replica.next().await {
-        if nodes.update(&news).is_empty() {
+        if nodes.update_yielding(&news).await.is_empty() {
             continue;
         }
         let routed_nodes: BTreeMap<_, _> = nodes

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::Causes;
 use super::pod_counts::TOLERATIONS_MAX;
+use super::{Causes, at_most};
 use crate::resource::cache::taints::MANAGED;
 use crate::resource::request::names;
 use crate::resource::schema::quantity::Quantity;
@@ -13,9 +13,15 @@ use crate::resource::schema::quantity::Quantity;
 /// Effects that a taint may have.
 pub(super) const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// Validates the taints and the resources of a `v1 Node`.
+/// The maximum number of addresses of a Node. Kagero's nodes report a few. Every node reads the addresses of all Nodes
+/// for its routes, and keeps Services from using them.
+const ADDRESSES_MAX: usize = 32;
+
+/// Validates the taints, the addresses and the resources of a `v1 Node`.
 pub(crate) fn node(object: &Value, causes: &mut Causes) {
     check_taints(&object["spec"]["taints"], causes);
+    let addresses = object["status"]["addresses"].as_array().map_or(0, Vec::len);
+    at_most(ADDRESSES_MAX, addresses, "status.addresses", causes);
     for field in ["capacity", "allocatable"] {
         for (name, amount) in object["status"][field].as_object().into_iter().flatten() {
             let path = format!("status.{field}[{name}]");
@@ -121,5 +127,17 @@ mod tests {
                 "status.capacity[memory]"
             ]
         );
+    }
+
+    #[test]
+    fn the_number_of_addresses_is_limited() {
+        let errors = |count: usize| {
+            let addresses = vec![json!({"type": "InternalIP", "address": "10.0.0.1"}); count];
+            let mut causes = Causes::default();
+            node(&json!({"status": {"addresses": addresses}}), &mut causes);
+            causes.to_string()
+        };
+        assert_eq!(errors(ADDRESSES_MAX), "");
+        assert!(errors(ADDRESSES_MAX + 1).starts_with("status.addresses"));
     }
 }
