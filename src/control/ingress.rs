@@ -3,6 +3,7 @@
 //! The nodes themselves route requests to Services (`actors/ingress`).
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
@@ -18,6 +19,9 @@ use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 const WRITER: Writer = Writer {
     user: "system:kagero:ingress-controller",
 };
+
+/// The maximum number of addresses in an Ingress' status. When one address changes, all Ingresses are written again.
+const ADDRESSES_MAX: usize = 64;
 
 /// The controller of all Ingresses. It reconciles a single key, because all Ingresses have the same addresses.
 #[derive(Debug, Default)]
@@ -68,7 +72,9 @@ impl Controller for Ingresses {
         let addresses: BTreeSet<&str> = nodes
             .filter_map(|(_, node)| addresses(node))
             .flatten()
+            .filter(|text| text.parse::<IpAddr>().is_ok())
             .collect();
+        let addresses: Vec<&str> = addresses.into_iter().take(ADDRESSES_MAX).collect();
         for (key, ingress) in cache.list::<Ingress>() {
             if outcome.is_full() {
                 break;
@@ -175,5 +181,29 @@ mod tests {
         world.merge("nodes//n1", not_ready);
         world.settle(&[&Ingresses]);
         assert_eq!(addresses(&world, "plain"), json!([{"ip": "10.0.0.1"}]));
+    }
+
+    #[test]
+    fn an_ingress_status_has_a_limited_number_of_valid_addresses() {
+        let mut world = World::new();
+        let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+        let meta = json!({"name": "web", "namespace": "default"});
+        let ingress = json!({"metadata": meta, "spec": {"defaultBackend": backend}});
+        world.create("ingresses.networking.k8s.io", ingress);
+        for number in 0..=ADDRESSES_MAX {
+            let name = format!("n{number}");
+            world.create("nodes", json!({"metadata": {"name": name}}));
+            let listed = ["-".to_owned(), format!("10.0.0.{number}")];
+            let listed = listed.map(|ip| json!({"type": "InternalIP", "address": ip}));
+            let ready = json!({"type": "Ready", "status": "True"});
+            let status = json!({"conditions": [ready], "addresses": listed});
+            let annotations = json!({INCARNATION: "0a", SERVES_INGRESS: "0a"});
+            let node = json!({"metadata": {"annotations": annotations}, "status": status});
+            world.merge(&format!("nodes//{name}"), node);
+        }
+        world.settle(&[&Ingresses]);
+        let found = addresses(&world, "web");
+        assert_eq!(found.as_array().unwrap().len(), ADDRESSES_MAX);
+        assert_eq!(found[0]["ip"], "10.0.0.0");
     }
 }
