@@ -1,7 +1,8 @@
 //! Limits the number and size of objects that are read while handling other requests.
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
-//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
+//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods. Each write
+//! of a Service reads all ServiceCIDRs.
 
 use serde_json::Value;
 
@@ -31,6 +32,10 @@ const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
 /// The maximum total size of the FlowSchemas, and also of the priority levels, in bytes. After each change, all these
 /// objects are read again on Raft's thread.
 const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
+/// The maximum number of ServiceCIDRs. A write of a Service may search all their ranges for a free address.
+const SERVICE_CIDRS_MAX: usize = 100;
+/// The maximum total size of the ServiceCIDRs, in bytes. A typical one takes less than 1 KB.
+const SERVICE_CIDRS_BYTES_MAX: usize = 128 << 10;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
@@ -41,6 +46,7 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
         }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
+        "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }
 }

@@ -73,6 +73,9 @@ pub(super) fn ranges(view: &View) -> Vec<Range> {
             ranges.extend(texts.filter_map(|text| Range::parse(text.as_str()?)));
         }
     }
+    // ServiceCIDRs may repeat a range. Searching a full range takes milliseconds, so each range is listed once.
+    let mut seen = BTreeSet::new();
+    ranges.retain(|range: &Range| seen.insert((range.first, range.host_bits)));
     if ranges.is_empty() {
         ranges.extend(Range::parse(SERVICE_RANGE));
     }

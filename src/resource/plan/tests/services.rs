@@ -213,3 +213,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_total_size_of_service_cidrs_is_limited() {
+    let mut cluster = Cluster::new();
+    let large = |name: &str| {
+        let meta = json!({"name": name, "annotations": {"a": "a".repeat(100_000)}});
+        json!({"metadata": meta, "spec": {"cidrs": ["10.50.0.0/24"]}})
+    };
+    cluster.create(SERVICE_CIDRS, large("a"));
+    let refused = cluster.send(&post(SERVICE_CIDRS, large("b"))).unwrap_err();
+    assert!(refused.message.contains("all servicecidrs"), "{refused}");
+}
