@@ -4,12 +4,15 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{Causes, address};
+use super::{Causes, address, at_most};
 use crate::resource::schema::json::{is_non_empty_list, items, non_empty_str};
 
 const IMMUTABLE_SPEC_ERROR: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
     `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
     tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
+
+/// A pod has one IPv4 and one IPv6 address, as in Kubernetes. A node keeps the NetworkPolicy rules for each address.
+const POD_ADDRESSES_MAX: usize = 2;
 
 /// Checks the IP addresses that a client changes in a pod's status. These addresses become endpoints, so the rules for
 /// endpoints apply. Unchanged addresses are not checked, because a node with `--runtime process` may have given the pod
@@ -20,6 +23,8 @@ pub(crate) fn check_addresses(new: &Value, current: &Value, causes: &mut Causes)
         address::destination(&status["podIP"], "status.podIP", causes);
     }
     if status["podIPs"] != old["podIPs"] {
+        let count = status["podIPs"].as_array().map_or(0, Vec::len);
+        at_most(POD_ADDRESSES_MAX, count, "status.podIPs", causes);
         let pod_ips = status["podIPs"].as_array().into_iter().flatten();
         for (index, pod_ip) in pod_ips.enumerate() {
             address::destination(&pod_ip["ip"], &format!("status.podIPs[{index}].ip"), causes);
@@ -228,5 +233,16 @@ mod tests {
                 "{field}: {value}"
             );
         }
+    }
+
+    #[test]
+    fn a_client_may_give_a_pod_two_addresses() {
+        let is_valid = |count: usize| {
+            let status = json!({"podIPs": vec![json!({"ip": "10.42.0.2"}); count]});
+            let mut causes = Causes::default();
+            check_addresses(&json!({ "status": status }), &json!({}), &mut causes);
+            causes.is_empty()
+        };
+        assert!(is_valid(2) && !is_valid(3));
     }
 }
