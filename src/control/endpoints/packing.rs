@@ -11,13 +11,16 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::{MANAGED_BY, SERVICE_NAME, map_patch};
+use super::{HEADLESS, MANAGED_BY, SERVICE_NAME, map_patch};
 use crate::control::Outcome;
 use crate::control::patches::at_this_version;
 use crate::resource::{Cache, ObjectKey, ResourceName, Writer};
 
 /// The maximum number of endpoints in a slice, as in Kubernetes.
 pub(super) const SLICE_ENDPOINTS_MAX: usize = 100;
+/// The labels of an owner are copied to its slices only if it has at most this many. An owner may have a thousand
+/// slices, and a thousand labels may take 400 KB.
+pub(super) const COPIED_LABELS_MAX: usize = 64;
 
 /// Endpoints that have the same IP family and the same ports, and so can be in the same slice.
 #[derive(Clone, Debug)]
@@ -98,6 +101,9 @@ impl SliceOwner {
         groups: Vec<Group>,
         outcome: &mut Outcome,
     ) {
+        if self.labels.len() > COPIED_LABELS_MAX {
+            self.labels.retain(|key, _| key == HEADLESS);
+        }
         self.labels
             .insert(SERVICE_NAME.into(), self.service.name.clone());
         self.labels.insert(MANAGED_BY.into(), self.manager.into());

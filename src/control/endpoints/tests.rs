@@ -374,3 +374,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn too_many_labels_are_not_copied_to_slices() {
+    let mut world = World::new();
+    create_service(&mut world, "web", json!({"clusterIP": "None"}));
+    let labels = (0..packing::COPIED_LABELS_MAX).map(|n| (format!("l{n}"), "v"));
+    let labels: BTreeMap<_, _> = labels.collect();
+    world.patch(
+        "services/default/web",
+        json!({"metadata": {"labels": labels}}),
+    );
+    settle(&mut world);
+    let labels = slices(&world)[0].metadata.labels.clone().unwrap();
+    assert_eq!(labels.len(), 3, "{labels:?}");
+    assert!(labels.contains_key(HEADLESS));
+}
