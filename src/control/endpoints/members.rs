@@ -12,6 +12,12 @@ use crate::resource::cache::pods::{is_ready, is_terminated, is_terminating, node
 use crate::resource::{Cache, ObjectKey};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
+/// The maximum number of ports in all groups of one Service. Pods whose named ports have different numbers are in
+/// different groups, and each group repeats all ports of the Service. Pods that need a further group are left out.
+const GROUP_PORTS_MAX: usize = 20_000;
+
+/// For each port of a Service, the number of its target port in one pod. `None` if the pod lacks the named port.
+pub(super) type TargetPorts = Vec<Option<i32>>;
 
 /// The pods that match the selector, have not terminated, and have an address. They are sorted by name.
 pub(super) fn pods<'a>(
@@ -45,7 +51,7 @@ pub(super) fn groups(
     pods: &[&Arc<Pod>],
     family: &'static str,
 ) -> Vec<Group> {
-    let mut groups: BTreeMap<Vec<(String, i32)>, Group> = BTreeMap::new();
+    let mut groups: BTreeMap<TargetPorts, Group> = BTreeMap::new();
     for pod in pods {
         let is_ipv6 = family == "IPv6";
         let pod_addresses = addresses(pod).filter(|address| address.contains(':') == is_ipv6);
@@ -53,53 +59,71 @@ pub(super) fn groups(
         if pod_addresses.is_empty() {
             continue;
         }
-        let ports = ports(service, pod);
-        let name = |port: &EndpointPort| port.name.clone().unwrap_or_default();
-        let key = ports
-            .iter()
-            .map(|port| (name(port), port.port.unwrap_or(0)));
+        let targets = target_ports(service, pod);
+        if !has_room(&groups, &targets) {
+            continue;
+        }
         let group = groups
-            .entry(key.collect())
-            .or_insert_with(|| Group::new(family, ports));
+            .entry(targets)
+            .or_insert_with_key(|targets| Group::new(family, ports(service, targets)));
         group.add(endpoint(cache, service, pod, pod_addresses));
     }
     groups.into_values().collect()
 }
 
-/// The Service's ports, each with its target port number in this pod. A named port that the pod lacks is left out.
-pub(super) fn ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
-    let spec = service.spec.as_ref();
-    let ports = spec
-        .into_iter()
-        .flat_map(|spec| spec.ports.iter().flatten());
-    let resolved = ports.filter_map(|port| {
-        Some(EndpointPort {
-            name: Some(port.name.clone().unwrap_or_default()),
-            port: Some(resolve_target_port(port, pod)?),
-            protocol: port.protocol.clone(),
-            app_protocol: port.app_protocol.clone(),
-        })
-    });
+/// Whether the group for these target ports exists, or may be added.
+pub(super) fn has_room<T>(groups: &BTreeMap<TargetPorts, T>, targets: &[Option<i32>]) -> bool {
+    (groups.len() + 1) * targets.len() <= GROUP_PORTS_MAX || groups.contains_key(targets)
+}
+
+fn service_ports(service: &Service) -> impl Iterator<Item = &ServicePort> {
+    let spec = service.spec.iter();
+    spec.flat_map(|spec| spec.ports.iter().flatten())
+}
+
+/// The Service's ports, each with its number from `targets`. A port without a number is left out.
+pub(super) fn ports(service: &Service, targets: &[Option<i32>]) -> Vec<EndpointPort> {
+    let resolved = service_ports(service)
+        .zip(targets)
+        .filter_map(|(port, target)| {
+            Some(EndpointPort {
+                name: Some(port.name.clone().unwrap_or_default()),
+                port: Some((*target)?),
+                protocol: port.protocol.clone(),
+                app_protocol: port.app_protocol.clone(),
+            })
+        });
     resolved.collect()
 }
 
-fn resolve_target_port(port: &ServicePort, pod: &Pod) -> Option<i32> {
-    let port_name = match &port.target_port {
-        None => return Some(port.port),
-        Some(IntOrString::Int(number)) => return Some(*number),
-        Some(IntOrString::String(name)) => name,
+/// Finds the Service's target ports in a pod.
+pub(super) fn target_ports(service: &Service, pod: &Pod) -> TargetPorts {
+    let named = named_ports(pod);
+    let resolve = |port: &ServicePort| match &port.target_port {
+        None => Some(port.port),
+        Some(IntOrString::Int(number)) => Some(*number),
+        Some(IntOrString::String(name)) => {
+            let protocol = port.protocol.as_deref().unwrap_or("TCP");
+            named.get(&(name.as_str(), protocol)).copied()
+        }
     };
-    let spec = pod.spec.as_ref()?;
+    service_ports(service).map(resolve).collect()
+}
+
+/// The numbers of a pod's ports, by name and protocol. If several containers use a name, the first container wins.
+fn named_ports(pod: &Pod) -> BTreeMap<(&str, &str), i32> {
+    let mut named = BTreeMap::new();
+    let Some(spec) = &pod.spec else { return named };
     let init = spec.init_containers.iter().flatten();
     let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
     let containers = spec.containers.iter().chain(sidecars);
-    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
-    let protocol = |protocol: &Option<String>| protocol.clone().unwrap_or_else(|| "TCP".into());
-    let matching = ports.find(|declared| {
-        declared.name.as_ref() == Some(port_name)
-            && protocol(&declared.protocol) == protocol(&port.protocol)
-    });
-    matching.map(|declared| declared.container_port)
+    for port in containers.flat_map(|container| container.ports.iter().flatten()) {
+        if let Some(name) = port.name.as_deref() {
+            let protocol = port.protocol.as_deref().unwrap_or("TCP");
+            named.entry((name, protocol)).or_insert(port.container_port);
+        }
+    }
+    named
 }
 
 fn endpoint(cache: &Cache, service: &Service, pod: &Pod, addresses: Vec<String>) -> Endpoint {

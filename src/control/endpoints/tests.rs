@@ -390,3 +390,19 @@ fn too_many_labels_are_not_copied_to_slices() {
     assert_eq!(labels.len(), 3, "{labels:?}");
     assert!(labels.contains_key(HEADLESS));
 }
+
+#[test]
+fn the_ports_of_all_groups_of_a_service_are_limited() {
+    let mut world = World::new();
+    let port = |n: u16| json!({"name": format!("p{n}"), "port": n, "targetPort": "http"});
+    let ports: Vec<Value> = (1..=1_000).map(port).collect();
+    create_service(&mut world, "web", json!({ "ports": ports }));
+    for n in 1..=30 {
+        let ports = json!([{"name": "http", "containerPort": n}]);
+        let spec = json!({"containers": [{"name": "c", "image": "i", "ports": ports}]});
+        create_pod(&mut world, &format!("p{n}"), &format!("10.42.0.{n}"), spec);
+    }
+    let outcome =
+        EndpointSlices.reconcile(&world.cache, &key("web"), world.now, &mut world.entropy);
+    assert_eq!(outcome.unwrap().writes.len(), 20);
+}

@@ -95,32 +95,28 @@ fn subsets<'a>(
     let is_ipv6 = family.as_deref() == Some("IPv6");
     let has_ports = spec.is_some_and(|spec| spec.ports.as_ref().is_some_and(|p| !p.is_empty()));
     let include_not_ready = members::publishes_not_ready(service);
-    let mut groups: BTreeMap<Vec<(String, i32)>, EndpointSubset> = BTreeMap::new();
-    let mut count = 0;
+    let mut groups: BTreeMap<members::TargetPorts, EndpointSubset> = BTreeMap::new();
+    let (mut count, mut has_all_groups) = (0, true);
     for pod in pods.filter(|pod| include_not_ready || !is_terminating(pod)) {
         let mut addresses = members::addresses(pod);
         let Some(address) = addresses.find(|address| address.contains(':') == is_ipv6) else {
             continue;
         };
-        let ports = members::ports(service, pod);
-        if has_ports && ports.is_empty() {
+        let targets = members::target_ports(service, pod);
+        if has_ports && targets.iter().all(Option::is_none) {
+            continue;
+        }
+        if !members::has_room(&groups, &targets) {
+            has_all_groups = false;
             continue;
         }
         count += 1;
         if count > ADDRESSES_MAX {
             break;
         }
-        let ports = ports.into_iter().map(|port| EndpointPort {
-            name: port.name.filter(|name| !name.is_empty()),
-            port: port.port.unwrap_or(0),
-            protocol: port.protocol,
-            app_protocol: port.app_protocol,
-        });
-        let ports: Vec<EndpointPort> = ports.collect();
-        let name = |port: &EndpointPort| port.name.clone().unwrap_or_default();
-        let key = ports.iter().map(|port| (name(port), port.port)).collect();
-        let subset = groups.entry(key).or_default();
-        subset.ports = (!ports.is_empty()).then_some(ports);
+        let subset = groups
+            .entry(targets)
+            .or_insert_with_key(|targets| empty_subset(service, targets));
         let list = if include_not_ready || is_ready(pod) {
             &mut subset.addresses
         } else {
@@ -133,7 +129,24 @@ fn subsets<'a>(
             target_ref: Some(members::reference(pod)),
         });
     }
-    (groups.into_values().collect(), count <= ADDRESSES_MAX)
+    let is_complete = has_all_groups && count <= ADDRESSES_MAX;
+    (groups.into_values().collect(), is_complete)
+}
+
+/// A subset with these target ports, and without addresses.
+fn empty_subset(service: &Service, targets: &[Option<i32>]) -> EndpointSubset {
+    let ports = members::ports(service, targets).into_iter();
+    let ports = ports.map(|port| EndpointPort {
+        name: port.name.filter(|name| !name.is_empty()),
+        port: port.port.unwrap_or(0),
+        protocol: port.protocol,
+        app_protocol: port.app_protocol,
+    });
+    let ports: Vec<EndpointPort> = ports.collect();
+    EndpointSubset {
+        ports: (!ports.is_empty()).then_some(ports),
+        ..EndpointSubset::default()
+    }
 }
 
 /// The desired Endpoints of a Service.
