@@ -1,6 +1,6 @@
 //! Turns Ingresses, Services and EndpointSlices into the rules of the proxy. This file does no I/O.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -9,16 +9,27 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
-use kagero_ingress::{ExternalAuth, PathMatch, Protocol, Route, Rule, Users, is_remote_address};
+use kagero_ingress::{
+    ExternalAuth, PathMatch, Protocol, Route, Rule, Users, has_only_host_characters,
+    is_remote_address,
+};
 
 use super::annotations::{self, AnnotationSettings, Passwords, Tls};
 use super::passwords::UsersResult;
 use crate::agent::CLUSTER_DOMAIN;
 use crate::resource::ObjectKey;
 use crate::resource::cache::SERVICE_NAME;
+use crate::resource::limits::without_middle;
 
 /// The timeout for the external authentication server.
 const AUTH_SERVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest reason why an Ingress is closed, in bytes. The reason may quote a user's text, and each path has a copy.
+pub(super) const REASON_BYTES_MAX: usize = 512;
+/// The number of endpoints in the lists of all Service ports together. They take about 60 MB. Without a limit, one
+/// EndpointSlice of 30 KB with 100 ports would take 6 MB.
+const ALL_ENDPOINTS_MAX: usize = 1_000_000;
+/// The number of endpoints that each further Service port gets after [`ALL_ENDPOINTS_MAX`] is reached.
+const PORT_ENDPOINTS_MIN: usize = 16;
 
 /// Looks up Services, their endpoints, and the users for basic authentication.
 pub(super) trait Services {
@@ -94,14 +105,15 @@ pub(super) fn oldest_first<'a>(
 /// Endpoint addresses, by Service and port name.
 type EndpointsOfPorts = BTreeMap<(ObjectKey, String), Arc<[String]>>;
 
-/// The proxy rules of all Ingresses. The caller adds one Ingress at a time and can yield in between, because adding
-/// thousands at once would block the node's thread.
+/// The proxy rules of all Ingresses.
 pub(super) struct Rules<'a> {
     services: &'a dyn Services,
     paths: Vec<Rule>,
     defaults: Vec<Rule>,
     /// A cache, so that all paths to the same Service port share one list of endpoints.
     endpoints: RefCell<EndpointsOfPorts>,
+    /// What is left of [`ALL_ENDPOINTS_MAX`].
+    free_endpoints: Cell<usize>,
 }
 
 impl<'a> Rules<'a> {
@@ -112,12 +124,8 @@ impl<'a> Rules<'a> {
             paths: Vec::new(),
             defaults: Vec::new(),
             endpoints: RefCell::default(),
+            free_endpoints: Cell::new(ALL_ENDPOINTS_MAX),
         }
-    }
-
-    /// The number of rules.
-    pub(super) fn len(&self) -> usize {
-        self.paths.len() + self.defaults.len()
     }
 
     /// All rules.
@@ -135,9 +143,10 @@ impl<'a> Rules<'a> {
         let access_control = self
             .access_control(key, &settings)
             .unwrap_or_else(|reason| {
-                settings
-                    .closed_reason
-                    .get_or_insert(format!("closed: {reason}"));
+                settings.closed_reason.get_or_insert(without_middle(
+                    format!("closed: {reason}"),
+                    REASON_BYTES_MAX,
+                ));
                 AccessControl::default()
             });
         let tls_hosts: BTreeSet<String> = spec
@@ -232,8 +241,7 @@ impl<'a> Rules<'a> {
             let is_local_address = name
                 .parse::<IpAddr>()
                 .is_ok_and(|address| !is_remote_address(address));
-            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-            if is_local_address || name.is_empty() || !name.bytes().all(is_name_byte) {
+            if is_local_address || name.is_empty() || !has_only_host_characters(name) {
                 return Err(format!(
                     "it points to {name:?}, which is not the name of another machine"
                 ));
@@ -267,7 +275,10 @@ impl<'a> Rules<'a> {
             if slices.iter().any(is_first_family) {
                 slices.retain(is_first_family);
             }
-            endpoints(&slices, port)
+            let free = self.free_endpoints.get();
+            let found = endpoints(&slices, port, free.max(PORT_ENDPOINTS_MIN));
+            self.free_endpoints.set(free.saturating_sub(found.len()));
+            found
         };
         entry.or_insert_with_key(compute).clone()
     }
@@ -381,8 +392,8 @@ fn path_match(
 }
 
 /// The addresses of a port's ready endpoints. If no endpoint is ready, returns the terminating endpoints that still
-/// serve.
-fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
+/// serve. Returns at most `count_max` addresses.
+fn endpoints(slices: &[Arc<EndpointSlice>], port: &str, count_max: usize) -> Arc<[String]> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
     for slice in slices {
         let ports = slice.ports.iter().flatten();
@@ -400,6 +411,9 @@ fn endpoints(slices: &[Arc<EndpointSlice>], port: &str) -> Arc<[String]> {
                 (false, true) => &mut terminating,
                 (false, false) => continue,
             };
+            if list.len() >= count_max {
+                continue;
+            }
             // All addresses of an endpoint belong to the same pod, so the first address is enough.
             let address = endpoint.addresses.first();
             if let Some(ip) = address.and_then(|address| address.parse::<IpAddr>().ok()) {

@@ -2,7 +2,7 @@
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
 //! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
-//! against all pods.
+//! against all pods. Each write of a Service reads all ServiceCIDRs.
 
 use serde_json::Value;
 
@@ -47,6 +47,10 @@ const NODE_OBJECTS_MAX: usize = 500;
 /// The maximum total size of the ClusterTrustBundles, and also of the RuntimeClasses, in bytes. After each change, every
 /// node reads all these objects again on Raft's thread.
 const NODE_OBJECTS_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of ServiceCIDRs. A write of a Service may search all their ranges for a free address.
+const SERVICE_CIDRS_MAX: usize = 100;
+/// The maximum total size of the ServiceCIDRs, in bytes. A typical one takes less than 1 KB.
+const SERVICE_CIDRS_BYTES_MAX: usize = 128 << 10;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
@@ -59,6 +63,7 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         }
         "ClusterTrustBundle" | "RuntimeClass" => Some((NODE_OBJECTS_MAX, NODE_OBJECTS_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
+        "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }
 }
