@@ -7,6 +7,7 @@ use super::Form;
 use super::compare::{Comparison, compare};
 use super::merge::{fields_of, merge, prune};
 use super::set::Set;
+use crate::resource::limits::{CAUSE_BYTES_MAX, without_middle};
 use crate::resource::request::time;
 
 /// The maximum number of updaters of an object, as in Kubernetes. An updater is a manager that wrote without
@@ -17,6 +18,9 @@ const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 /// The maximum number of `managedFields` entries that are read. A limit is needed because any client that may write the
 /// object can also write these entries.
 const ENTRIES_MAX: usize = 100;
+/// The maximum number of conflicts that one apply reports. Each conflict has its own copy of the owner's name and of the
+/// field's path. An error message has room for fewer conflicts than this.
+const CONFLICTS_LISTED_MAX: usize = 1_000;
 
 /// The manager that makes a write, and the time of the write.
 #[derive(Clone, Copy, Debug)]
@@ -166,19 +170,7 @@ impl Managers {
         }
         let after = with_zero_values(&merged, form);
         let changes = compare(&before, &after, form);
-        let others = || {
-            self.0
-                .iter()
-                .filter(|entry| !entry.belongs_to(writer, true))
-        };
-        let conflicts = others().flat_map(|other| {
-            let overwritten = other.fields.intersection(&changes.written).paths();
-            overwritten.into_iter().map(|field| Conflict {
-                owner: other.description(),
-                field,
-            })
-        });
-        let conflicts: Vec<Conflict> = conflicts.collect();
+        let conflicts = self.conflicts(&changes.written, writer);
         if !force && !conflicts.is_empty() {
             return Err(conflicts);
         }
@@ -195,6 +187,24 @@ impl Managers {
             after != before,
         );
         Ok(merged)
+    }
+
+    /// The fields in `written` that belong to other managers, at most [`CONFLICTS_LISTED_MAX`].
+    fn conflicts(&self, written: &Set, writer: Writer<'_>) -> Vec<Conflict> {
+        let mut conflicts = Vec::new();
+        for other in self
+            .0
+            .iter()
+            .filter(|entry| !entry.belongs_to(writer, true))
+        {
+            let owner = without_middle(other.description(), CAUSE_BYTES_MAX);
+            let overwritten = other.fields.intersection(written);
+            for field in overwritten.paths(CONFLICTS_LISTED_MAX - conflicts.len()) {
+                let owner = owner.clone();
+                conflicts.push(Conflict { owner, field });
+            }
+        }
+        conflicts
     }
 
     /// Records a write that is not an apply: the writer becomes the owner of the fields that it changed.

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::Form;
 use super::form::List;
-use crate::resource::limits::KEY_BYTES_MAX;
+use crate::resource::limits::{CAUSE_BYTES_MAX, KEY_BYTES_MAX, without_middle};
 
 /// A node in a tree of fields.
 ///
@@ -131,19 +131,23 @@ impl Set {
         }
     }
 
-    /// The path of each field, as in Kubernetes' messages: `.spec.containers[name="web"].image`.
-    pub fn paths(&self) -> Vec<String> {
+    /// The paths of the first `count_max` fields, as in Kubernetes' messages: `.spec.containers[name="web"].image`.
+    /// Long paths are shortened.
+    pub fn paths(&self, count_max: usize) -> Vec<String> {
         let mut paths = Vec::new();
-        self.add_paths("", &mut paths);
+        self.add_paths("", count_max, &mut paths);
         paths
     }
 
-    fn add_paths(&self, path: &str, paths: &mut Vec<String>) {
-        if self.includes_self {
-            paths.push(path.to_owned());
+    fn add_paths(&self, path: &str, count_max: usize, paths: &mut Vec<String>) {
+        if self.includes_self && paths.len() < count_max {
+            paths.push(without_middle(path.to_owned(), CAUSE_BYTES_MAX));
         }
         for (step, set) in &self.children {
-            set.add_paths(&format!("{path}{}", format_step(step)), paths);
+            if paths.len() == count_max {
+                return;
+            }
+            set.add_paths(&format!("{path}{}", format_step(step)), count_max, paths);
         }
     }
 }

@@ -311,3 +311,18 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn conflicts_are_limited_in_number_and_in_length() {
+    let config = |value: &str| {
+        let labels = (0..3_000).map(|n| (format!("k{n}"), json!(value)));
+        let labels: serde_json::Map<_, _> = labels.collect();
+        deployment(json!({"template": {"metadata": {"labels": labels}}}))
+    };
+    let long_name = "m".repeat(10_000);
+    let (object, mut managers) = apply_all(&[(long_name.as_str(), config("a"))]);
+    let refused = managers.apply(&object, &config("b"), form(), writer("two"), false);
+    let conflicts = refused.unwrap_err();
+    assert_eq!(conflicts.len(), 1_000);
+    assert!(conflicts[0].owner.len() < 2_000);
+}
