@@ -15,8 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 const PIECE_BYTES_MAX: usize = 16 << 10;
 /// The longest control frame, in bytes. This is plenty: kubectl opens a stream with only three short headers.
 const CONTROL_BYTES_MAX: usize = 16 << 10;
-/// The maximum size of a frame's headers after decompression, in bytes.
-const HEADERS_BYTES_MAX: usize = 64 << 10;
+/// The maximum size of a frame's headers after decompression, in bytes. kubectl sends less than 100 bytes. A frame of a
+/// hundred bytes could otherwise hold thousands of headers.
+const HEADERS_BYTES_MAX: usize = 4 << 10;
 
 const VERSION: u16 = 0x8003;
 const SYN_STREAM: u16 = 1;
@@ -103,6 +104,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
 
     /// The next frame; `None` if the client has left. Cancel-safe.
     pub(super) async fn next(&mut self) -> io::Result<Option<Frame>> {
+        // One read may bring hundreds of frames. tokio counts only reads when it decides that other tasks must run.
+        tokio::task::coop::consume_budget().await;
         loop {
             match self.parse_frame()? {
                 Some(Frame::GoAway) => return Ok(None),
@@ -377,5 +380,20 @@ mod tests {
             remaining = &remaining[8 + length..];
         }
         assert!(remaining.is_empty());
+    }
+
+    #[actix::test]
+    async fn long_headers_are_refused() {
+        let mut zlib = Compress::new(Compression::best(), true);
+        let sent = open_frame(&mut zlib, 1, &[("a", "b"); 1_000]);
+        assert!(Reader::new(&sent[..]).next().await.is_err());
+    }
+
+    #[actix::test]
+    async fn other_tasks_run_between_frames_that_have_already_arrived() {
+        let pings = [0x80_u8, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 9].repeat(1_000);
+        let mut reader = Reader::new(&pings[..]);
+        let read_all = async { while reader.next().await.unwrap().is_some() {} };
+        assert!(futures::FutureExt::now_or_never(read_all).is_none());
     }
 }
