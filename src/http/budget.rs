@@ -71,6 +71,9 @@ pub(super) const LOGS_MAX: usize = 256;
 /// How many clients are connected to commands, containers and ports of pods at once. Each may keep up to 48 pieces of
 /// 16 KiB waiting: 192 MiB in all.
 const STREAMS_MAX: usize = 256;
+/// How many connections all clients of `port-forward` may have at once. One client may have 256. Each connection may
+/// keep up to 48 pieces of 16 KiB waiting: 384 MiB in all.
+const FORWARDED_MAX: usize = 512;
 
 /// Counts the heads that are still arriving, for all connections. Cheap to clone.
 #[derive(Clone, Default)]
@@ -273,6 +276,8 @@ pub(super) struct Answers {
     texts: Arc<AtomicUsize>,
     /// Clients that are connected to pods.
     streams: Rc<Cell<usize>>,
+    /// Connections that are forwarded to ports of pods.
+    forwarded: Rc<Cell<usize>>,
 }
 
 /// A text whose memory is counted as long as any piece of it exists, even if only in hyper's buffers.
@@ -349,6 +354,12 @@ impl Answers {
     pub(super) fn hold_stream(&self) -> Result<Reservation, Status> {
         let message = "too many clients are connected to pods through this node: use another node";
         Reservation::of(&self.streams, (1, 0), STREAMS_MAX, message)
+    }
+
+    /// Counts a connection that is forwarded to a port of a pod. Fails if the limit is reached.
+    pub(super) fn hold_forwarded(&self) -> Result<Reservation, Status> {
+        let message = "this node forwards too many connections to pods: use another node";
+        Reservation::of(&self.forwarded, (1, 0), FORWARDED_MAX, message)
     }
 }
 
@@ -509,5 +520,15 @@ mod tests {
         assert!(large().is_ok());
         drop(texts);
         assert_eq!(answers.texts.load(Ordering::Relaxed), 0);
+    }
+
+    #[test]
+    fn forwarded_connections_of_all_clients_share_a_limit() {
+        let answers = Answers::default();
+        let held = (0..1_000).filter_map(|_| answers.hold_forwarded().ok());
+        let held: Vec<_> = held.collect();
+        assert_eq!(held.len(), FORWARDED_MAX);
+        drop(held);
+        assert!(answers.hold_forwarded().is_ok());
     }
 }

@@ -8,8 +8,7 @@ mod by_spdy;
 
 use std::io;
 
-use actix::Recipient;
-use actix_web::HttpResponse;
+use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -17,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::call::Call;
-use super::context::ask;
+use super::context::{Context, ask};
 use super::exec::read_pod;
 use super::metrics::Label;
 use super::query::Query;
@@ -71,7 +70,7 @@ pub(super) async fn connect(call: Call) -> Result<HttpResponse, Status> {
         ..call.label
     });
     let pod = Pod {
-        streams: call.context.state.streams.clone(),
+        context: call.context.clone(),
         open,
     };
     Ok(call
@@ -107,7 +106,7 @@ fn ports(query: &Query) -> Result<Vec<u16>, Status> {
 /// The pod that connections are forwarded to.
 #[derive(Clone)]
 struct Pod {
-    streams: Recipient<OpenStream>,
+    context: web::Data<Context>,
     open: OpenStream,
 }
 
@@ -133,7 +132,13 @@ impl Pod {
             target: StreamTarget::Port(port),
             ..self.open
         };
-        let connected = ask(&self.streams, open)
+        let _reservation = match self.context.answers.hold_forwarded() {
+            Ok(reservation) => reservation,
+            Err(status) => {
+                return emit(PortEvent::Ended(Some(error_message(&status.message)))).await;
+            }
+        };
+        let connected = ask(&self.context.state.streams, open)
             .await
             .and_then(|connected| connected);
         let Exec {

@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 
 use super::{PIECES_MAX, Pod, PortEvent};
 use crate::env::network::BoxStream;
+use crate::http::budget::Reservation;
 use crate::http::spdy::{self, Frame};
 
 /// Connections that one client may have at once.
@@ -67,8 +68,9 @@ pub(super) async fn serve(stream: BoxStream, pod: &Pod) -> io::Result<()> {
 struct Forwarder<'a> {
     pod: &'a Pod,
     out: mpsc::Sender<OutgoingFrame>,
-    /// Streams that still wait for the other stream of their pair, by the client's id of the connection.
-    pairs: BTreeMap<String, Pair>,
+    /// Streams that still wait for the other stream of their pair, by the client's id of the connection. Such a stream
+    /// can already hold data, so it counts as a forwarded connection.
+    pairs: BTreeMap<String, (Pair, Reservation)>,
     /// Where the data of each stream goes.
     inputs: BTreeMap<u32, mpsc::Sender<Bytes>>,
     /// The forwarding tasks. They are aborted when the client disconnects.
@@ -128,7 +130,13 @@ impl Forwarder<'_> {
             stream.wrapping_sub(2)
         };
         let id = header("requestid").map_or_else(|| implied_id.to_string(), str::to_owned);
-        let mut pair = self.pairs.remove(&id).unwrap_or_default();
+        let (mut pair, reservation) = match self.pairs.remove(&id) {
+            Some(waiting) => waiting,
+            None => match self.pod.context.answers.hold_forwarded() {
+                Ok(reservation) => (Pair::default(), reservation),
+                Err(_) => return OutgoingFrame::Refuse(stream),
+            },
+        };
         if is_error {
             pair.error = Some(stream);
         } else {
@@ -141,7 +149,7 @@ impl Forwarder<'_> {
                 error: Some(error),
                 data: Some((data, input)),
             } => self.connect(port, error, data, input),
-            incomplete => drop(self.pairs.insert(id, incomplete)),
+            incomplete => drop(self.pairs.insert(id, (incomplete, reservation))),
         }
         OutgoingFrame::Reply(stream)
     }
