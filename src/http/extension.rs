@@ -100,7 +100,7 @@ pub(super) async fn forward(
         .filter(|_| info.is_long_running())
         .map(|limit| limit.lift());
     let guards = (call, context.metrics.stream(label), lifted_limit);
-    let response = proxy::response(upstream, &target, guards).await;
+    let response = proxy::response(upstream, &target, &context.answers, guards).await;
     let response = response.map_err(|error| unavailable(&error.to_string()))?;
     let end_of_response = Box::pin(async move {
         let access = info.access();

@@ -20,7 +20,8 @@ use hyper_util::rt::TokioIo;
 use serde_json::json;
 
 use self::server::Server;
-use super::budget::CompleteBody;
+use super::answer;
+use super::budget::{Answers, CompleteBody};
 use super::call::Call;
 use super::context::ask;
 use super::metrics::Label;
@@ -144,7 +145,7 @@ pub(super) async fn forward(
     });
     // The response may have any size and may pause for any time.
     let guards = (reservation, guard, call.limit.lift());
-    let response = response(upstream_response, &target, guards).await;
+    let response = response(upstream_response, &target, &call.context.answers, guards).await;
     response.map_err(|error| unreachable(error.to_string()))
 }
 
@@ -196,6 +197,7 @@ where
 pub(super) async fn response<G: 'static>(
     upstream_response: hyper::Response<Incoming>,
     target: &Target,
+    answers: &Answers,
     guards: G,
 ) -> hyper::Result<HttpResponse> {
     let (head, mut body) = upstream_response.into_parts();
@@ -220,7 +222,13 @@ pub(super) async fn response<G: 'static>(
     if is_html {
         let (page, is_complete) = links::read_page(&mut body).await?;
         if is_complete {
-            return Ok(response.body(links::rewrite_page(&page, &target.prefix)));
+            return Ok(
+                match answers.keep(links::rewrite_page(&page, &target.prefix)) {
+                    Ok(page) => response.body(page),
+                    // Not 429, because the pod has already handled the request, and clients would repeat it.
+                    Err(status) => answer::failure(&Status::timeout(status.message)),
+                },
+            );
         }
         buffered.push(Ok(page));
     }

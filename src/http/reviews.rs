@@ -54,7 +54,7 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(review.to_string()))
+        .body(call.context.answers.keep(review.to_string())?))
 }
 
 fn parse_spec<T: DeserializeOwned>(spec: &Value) -> Result<T, Status> {

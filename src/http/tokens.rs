@@ -106,7 +106,7 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
         json!({"token": keys.sign(&text), "expirationTimestamp": time::text(expires_at)});
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(request.to_string()))
+        .body(call.context.answers.keep(request.to_string())?))
 }
 
 /// The status of a `TokenReview`.

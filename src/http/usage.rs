@@ -110,7 +110,7 @@ pub(super) async fn get(
     let usage = ask(&context.state.usage, MeasureCluster).await??;
     let view = context.view(Consistency::AtLeast(0)).await?;
     let work_bytes = match &target {
-        UsageTarget::Pods(_, None) => view.value_bytes() as usize,
+        UsageTarget::Nodes(None) | UsageTarget::Pods(_, None) => view.value_bytes() as usize,
         _ => 0,
     };
     let build = move || match target {
@@ -123,8 +123,9 @@ pub(super) async fn get(
             &labels,
         ),
     };
-    let metrics = context.state.workers.run(work_bytes, build).await??;
-    Ok(answer::value(&metrics))
+    let encode = move || build().map(|metrics| metrics.to_string());
+    let text = context.state.workers.run(work_bytes, encode).await??;
+    Ok(answer::json(context.answers.keep(text)?))
 }
 
 /// Returns the objects that match `labels`. `key` is an object's key if `is_exact_key` is set, and otherwise a prefix.

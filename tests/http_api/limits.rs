@@ -131,3 +131,18 @@ async fn usage_is_reported_like_metrics_server_does() {
         .await
         .fails(404, "NotFound");
 }
+
+#[actix_web::test]
+async fn unread_reviews_count_towards_the_limit_for_answers() {
+    let (_backend, api) = start().await;
+    let uri = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+    let review = json!({"a": "a".repeat(3_000_000)}).to_string();
+    let (mut unread, mut code) = (Vec::new(), 201);
+    while code == 201 && unread.len() < 50 {
+        let request = TestRequest::post().uri(uri).set_payload(review.clone());
+        let response = actix_web::test::call_service(&api, request.to_request()).await;
+        code = response.status().as_u16();
+        unread.push(response);
+    }
+    assert_eq!(code, 429);
+}

@@ -7,6 +7,8 @@ use hyper::body::Incoming;
 
 /// Pages with more bytes than this are forwarded without rewriting their links.
 const PAGE_BYTES_MAX: usize = 1 << 20;
+/// A page keeps its links if rewriting would give it more bytes than this. A link of 8 bytes may get a prefix of 2 KB.
+const REWRITTEN_BYTES_MAX: usize = 4 * PAGE_BYTES_MAX;
 /// Attributes with links.
 const ATTRIBUTES: [&str; 5] = ["action", "data", "href", "poster", "src"];
 
@@ -52,6 +54,9 @@ pub(super) fn rewrite_page(page: &[u8], prefix: &str) -> Bytes {
             rewritten.extend_from_slice(prefix.as_bytes());
             copied_until = index;
         }
+        if rewritten.len() > REWRITTEN_BYTES_MAX {
+            return Bytes::copy_from_slice(page);
+        }
     }
     rewritten.extend_from_slice(&page[copied_until..]);
     rewritten.into()
@@ -93,5 +98,12 @@ mod tests {
         }
         assert_eq!(rewrite_link("/a", "/p"), "/p/a");
         assert_eq!(rewrite_link("http://b/a", "/p"), "http://b/a");
+    }
+
+    #[test]
+    fn a_page_that_would_grow_too_much_keeps_its_links() {
+        let page = r#" src="/a""#.repeat(10_000);
+        let rewritten = rewrite_page(page.as_bytes(), &"/p".repeat(1_000));
+        assert_eq!(rewritten.len(), page.len());
     }
 }
