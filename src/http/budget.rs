@@ -334,6 +334,12 @@ impl Answers {
         )
     }
 
+    /// Counts the memory of a write to a stored object of this length. Even for a short patch, the plan has two copies of
+    /// the object: the new value and the reply. Fails if the limit for decoded bodies is reached.
+    pub(super) fn hold_copies(&self, stored_bytes: usize) -> Result<Reservation, Status> {
+        self.hold_decoded(2 * stored_bytes)
+    }
+
     /// Counts a text until its client has read all of it. Fails if too many are waiting.
     pub(super) fn keep(&self, text: impl Into<Bytes>) -> Result<Bytes, Status> {
         let text = text.into();
@@ -530,5 +536,14 @@ mod tests {
         assert_eq!(held.len(), FORWARDED_MAX);
         drop(held);
         assert!(answers.hold_forwarded().is_ok());
+    }
+
+    #[test]
+    fn writes_to_large_objects_share_a_limit_that_exempts_small_objects() {
+        let answers = Answers::default();
+        let held = (0..1_000).filter_map(|_| answers.hold_copies(1 << 20).ok());
+        let held: Vec<_> = held.collect();
+        assert!((60..70).contains(&held.len()), "{}", held.len());
+        assert!(answers.hold_copies(10_000).is_ok());
     }
 }

@@ -151,6 +151,9 @@ impl Context {
         needs: &WriteNeeds,
     ) -> Result<Reply, Status> {
         let view = self.view(Consistency::AtLeast(0)).await?;
+        let stored = needs.key.as_deref().and_then(|key| view.get(key));
+        let stored_bytes = stored.map_or(0, |record| record.value.len());
+        let _copies = self.answers.hold_copies(stored_bytes)?;
         if may_need_webhooks(&view, &request) {
             drop((view, permits));
             let admission = &self.state.admission;
@@ -195,6 +198,8 @@ pub(super) struct WriteNeeds {
     pub(super) flow: Flow,
     pub(super) deletes_collection: bool,
     pub(super) has_large_body: bool,
+    /// The key of the object that the request names.
+    pub(super) key: Option<String>,
 }
 
 /// The seat and permits that a write holds.

@@ -28,7 +28,9 @@ pub(super) async fn write(
     let form = accept::form(call.accept())?;
     let mut options = call.query.write_options(call.user_agent())?;
     let context = call.context.clone();
+    let (namespace, name) = (call.path.namespace.as_deref(), call.path.name.as_deref());
     let needs = WriteNeeds {
+        key: name.map(|name| call.path.kind.row().key(namespace, name)),
         flow: std::mem::take(&mut call.flow),
         deletes_collection: verb == Verb::DeleteCollection,
         has_large_body: body.len() >= LARGE_BODY_BYTES,
