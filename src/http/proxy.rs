@@ -27,6 +27,7 @@ use super::context::ask;
 use super::metrics::Label;
 use crate::actors::api::ports::into_stream;
 use crate::actors::protocol::messages::Consistency;
+use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::Status;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.
@@ -105,11 +106,14 @@ pub(super) async fn forward(
             .finish());
     }
     let view = call.context.view(Consistency::Linearizable).await?;
-    let server = Server::find(
-        &view,
-        &call.path,
+    let (path, seed) = (
+        call.path.clone(),
         call.context.now().subsec_nanos() as usize,
-    )?;
+    );
+    // The search may decode a large pod, or all EndpointSlices of the namespace.
+    let find = move || Server::find(&view, &path, seed);
+    let workers = &call.context.state.workers;
+    let server = workers.run(LONG_BYTES_MIN, find).await??;
     let kind = match call.path.kind.row().kind {
         "Service" => "ServiceProxyOptions",
         _ => "PodProxyOptions",

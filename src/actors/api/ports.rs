@@ -7,6 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 
 use crate::actors::protocol::streams::{OpenStream, StreamTarget};
 use crate::env::exec::{Exec, ExecOutput};
+use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::Status;
 use crate::resource::cache::SERVICE_NAME;
 use crate::resource::kinds::registry::{self, Row};
@@ -15,6 +16,9 @@ use crate::store::View;
 /// The size of the buffer between the pod's connection and the caller, in bytes.
 const PIPE_BYTES: usize = 64 << 10;
 const CHUNK_BYTES_MAX: usize = 16 << 10;
+/// The search for a Service's endpoints reads no more EndpointSlices once it has found this many. One endpoint is enough
+/// for a request; the others only spread the load.
+const CANDIDATES_ENOUGH: usize = 1_000;
 
 /// Where the target program of a stream listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +101,23 @@ pub(crate) fn number(port: &Value) -> Option<u16> {
     u16::try_from(port.as_u64()?).ok()
 }
 
+fn slices_prefix(namespace: &str) -> String {
+    format!("endpointslices.discovery.k8s.io/{namespace}/")
+}
+
+/// Estimates the work of [`service_endpoint`] for `Workers::run`: the bytes of the namespace's EndpointSlices. Stops
+/// counting at the length that needs another thread.
+pub fn endpoint_work_bytes(view: &View, namespace: &str) -> usize {
+    let (prefix, mut bytes) = (slices_prefix(namespace), 0);
+    for (_, record) in view.range(&prefix) {
+        bytes += record.value.len();
+        if bytes >= LONG_BYTES_MIN {
+            break;
+        }
+    }
+    bytes
+}
+
 /// Returns a ready endpoint of a Service port. `port` is the port's name or number. If several endpoints are ready,
 /// `counter` modulo their number selects one.
 pub fn service_endpoint(
@@ -124,7 +145,10 @@ pub fn service_endpoint(
     };
     let port = port_name.unwrap_or_default();
     let mut ready_endpoints = Vec::new();
-    for (_, record) in view.range(&format!("endpointslices.discovery.k8s.io/{namespace}/")) {
+    for (_, record) in view.range(&slices_prefix(namespace)) {
+        if ready_endpoints.len() >= CANDIDATES_ENOUGH {
+            break;
+        }
         let Ok(slice) = serde_json::from_slice::<Value>(&record.value) else {
             continue;
         };
@@ -160,4 +184,31 @@ pub fn service_endpoint(
         address.to_owned()
     };
     Ok(Backend::Address(format!("{host}:{port}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::actors::testing::store::write;
+    use crate::store::Store;
+
+    #[test]
+    fn the_search_among_many_endpoints_is_long_work_and_stops_early() {
+        let mut store = Store::default();
+        write(&mut store, "services/default/s", Some("{}"));
+        for n in 0..2 {
+            let endpoints = vec![json!({"addresses": [format!("10.0.0.{n}")]}); 1_000];
+            let metadata = json!({"labels": {SERVICE_NAME: "s"}});
+            let slice =
+                json!({"metadata": metadata, "ports": [{"port": 80}], "endpoints": endpoints});
+            let key = format!("{}s-{n}", slices_prefix("default"));
+            write(&mut store, &key, Some(&slice.to_string()));
+        }
+        let view = store.view();
+        assert!(endpoint_work_bytes(&view, "default") >= LONG_BYTES_MIN);
+        let backend = service_endpoint(&view, "default", "s", "", 1_500).unwrap();
+        assert_eq!(backend, Backend::Address("10.0.0.0:80".into()));
+    }
 }

@@ -21,7 +21,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use url::Url;
 
-use super::ports::{Backend, into_stream, service_endpoint};
+use super::ports::{Backend, endpoint_work_bytes, into_stream, service_endpoint};
 use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::streams::OpenStream;
 use crate::env::network::{BoxStream, Network};
@@ -136,7 +136,11 @@ impl Webhooks {
     ) -> io::Result<BoxStream> {
         let counter = self.call_count.get();
         self.call_count.set(counter.wrapping_add(1));
-        let backend = service_endpoint(view, namespace, name, port, counter);
+        let (bytes, view) = (endpoint_work_bytes(view, namespace), view.clone());
+        let [namespace, name, port] = [namespace, name, port].map(str::to_owned);
+        let find = move || service_endpoint(&view, &namespace, &name, &port, counter);
+        let backend = self.workers.run(bytes, find).await;
+        let backend = backend.map_err(io::Error::other)?;
         self.connect_backend(backend.map_err(io::Error::other)?)
             .await
     }
