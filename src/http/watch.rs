@@ -57,6 +57,9 @@ const PAUSE_PER_WATCH: Duration = Duration::from_micros(400);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// A shorter pause is left out, because timers count whole milliseconds.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// How many watches of a resource may each decode a short change on Raft's thread. That takes up to 1 ms for each watch,
+/// and other clients wait for all of them. With more watches, shorter changes go to another thread.
+const DECODING_WATCHES_MAX: usize = 32;
 
 /// Answers a watch request.
 pub(super) async fn watch(call: Call) -> Result<HttpResponse, Status> {
@@ -484,7 +487,11 @@ impl Watcher {
         convert(&self.context, &Flow::default(), &kind, values).await?;
         let mut encoder = self.encoder.clone();
         let (now, mut text) = (self.context.wall(), std::mem::take(out));
-        let work_bytes = if encoder.needs_decoding() { bytes } else { 0 };
+        let work_bytes = if encoder.needs_decoding() {
+            decoding_work_bytes(bytes, self.guard.other_count())
+        } else {
+            0
+        };
         let render = move || {
             for event in &events {
                 encoder.put_event(&mut text, event, now);
@@ -507,6 +514,11 @@ impl Watcher {
     }
 }
 
+/// The work of decoding changes, for `Workers::run`. The other watches of the resource may decode the same changes.
+fn decoding_work_bytes(bytes: usize, other_watches: u32) -> usize {
+    bytes.saturating_mul(1 + other_watches as usize / DECODING_WATCHES_MAX)
+}
+
 /// The length of a change's old and new value.
 fn value_bytes(event: &Event) -> usize {
     let records = event.previous.iter().chain(&event.current);
@@ -522,4 +534,16 @@ fn put_event_start(out: &mut Text, event_type: &str) {
 fn error_line(status: &Status) -> String {
     let line = json!({"type": "ERROR", "object": status.to_json()});
     format!("{line}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::workers::LONG_BYTES_MIN;
+
+    #[test]
+    fn thousands_of_watches_decode_a_short_change_on_another_thread() {
+        assert!(decoding_work_bytes(6_000, 100) < LONG_BYTES_MIN);
+        assert!(decoding_work_bytes(1_000, 2_000) >= LONG_BYTES_MIN);
+    }
 }
