@@ -23,6 +23,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::{Request, Response, StatusCode, header};
 
 use super::answer;
+use super::budget::SMALL_TEXT_BYTES;
 use super::connection::WriteLimit;
 use super::connections::InProgress;
 use super::route;
@@ -124,6 +125,7 @@ fn to_hyper_response(answer: HttpResponse, in_progress: InProgress) -> Response<
     let (head, body) = answer.into_parts();
     let mut response = Response::new(ResponseBody {
         body,
+        rest: Bytes::new(),
         _in_progress: in_progress,
     });
     let expectation = "both versions of `http` accept the same values";
@@ -169,6 +171,9 @@ impl Stream for Chunks {
 /// An answer's body in the form that hyper reads.
 pub(super) struct ResponseBody {
     body: BoxBody,
+    /// The part of a long chunk that hyper has not got yet. Without TLS, hyper copies each chunk that it gets, and
+    /// `budget.rs` does not count that copy.
+    rest: Bytes,
     _in_progress: InProgress,
 }
 
@@ -180,14 +185,24 @@ impl Body for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let chunk = ready!(Pin::new(&mut self.body).poll_next(cx));
-        // actix-web's errors cannot be sent to other threads, as hyper's type requires, so only the text is kept.
-        let chunk = chunk.map(|chunk| chunk.map_err(|error| error.to_string().into()));
-        Poll::Ready(chunk.map(|chunk| chunk.map(Frame::data)))
+        if self.rest.is_empty() {
+            match ready!(Pin::new(&mut self.body).poll_next(cx)) {
+                Some(Ok(chunk)) => self.rest = chunk,
+                // actix-web's errors cannot be sent to other threads, as hyper's type requires, so only the text is kept.
+                Some(Err(error)) => return Poll::Ready(Some(Err(error.to_string().into()))),
+                None => return Poll::Ready(None),
+            }
+        }
+        let piece = if self.rest.len() > SMALL_TEXT_BYTES {
+            self.rest.split_to(SMALL_TEXT_BYTES)
+        } else {
+            std::mem::take(&mut self.rest)
+        };
+        Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.size().is_eof()
+        self.rest.is_empty() && self.body.size().is_eof()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -196,5 +211,28 @@ impl Body for ResponseBody {
             BodySize::Sized(bytes) => SizeHint::with_exact(bytes),
             BodySize::Stream => SizeHint::default(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use http_body_util::BodyExt;
+
+    use super::*;
+    use crate::http::connections::Connections;
+
+    #[actix::test]
+    async fn hyper_gets_a_long_answer_in_pieces() {
+        let (slot, _) = Connections::new(1).enter(Ipv4Addr::LOCALHOST.into());
+        let long = answer::json(vec![b'1'; SMALL_TEXT_BYTES + 1]);
+        let mut body = to_hyper_response(long, slot.activity().begin()).into_body();
+        for length in [SMALL_TEXT_BYTES, 1] {
+            assert!(!body.is_end_stream());
+            let frame = body.frame().await.unwrap().unwrap();
+            assert_eq!(frame.into_data().unwrap().len(), length);
+        }
+        assert!(body.frame().await.is_none());
     }
 }
