@@ -20,12 +20,14 @@ use hyper_util::rt::TokioIo;
 use serde_json::json;
 
 use self::server::Server;
-use super::budget::CompleteBody;
+use super::answer;
+use super::budget::{Answers, CompleteBody};
 use super::call::Call;
 use super::context::ask;
 use super::metrics::Label;
 use crate::actors::api::ports::into_stream;
 use crate::actors::protocol::messages::Consistency;
+use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::Status;
 
 /// How long the program in the pod may take to answer. Long polls are usually shorter.
@@ -104,11 +106,14 @@ pub(super) async fn forward(
             .finish());
     }
     let view = call.context.view(Consistency::Linearizable).await?;
-    let server = Server::find(
-        &view,
-        &call.path,
+    let (path, seed) = (
+        call.path.clone(),
         call.context.now().subsec_nanos() as usize,
-    )?;
+    );
+    // The search may decode a large pod, or all EndpointSlices of the namespace.
+    let find = move || Server::find(&view, &path, seed);
+    let workers = &call.context.state.workers;
+    let server = workers.run(LONG_BYTES_MIN, find).await??;
     let kind = match call.path.kind.row().kind {
         "Service" => "ServiceProxyOptions",
         _ => "PodProxyOptions",
@@ -144,7 +149,7 @@ pub(super) async fn forward(
     });
     // The response may have any size and may pause for any time.
     let guards = (reservation, guard, call.limit.lift());
-    let response = response(upstream_response, &target, guards).await;
+    let response = response(upstream_response, &target, &call.context.answers, guards).await;
     response.map_err(|error| unreachable(error.to_string()))
 }
 
@@ -196,6 +201,7 @@ where
 pub(super) async fn response<G: 'static>(
     upstream_response: hyper::Response<Incoming>,
     target: &Target,
+    answers: &Answers,
     guards: G,
 ) -> hyper::Result<HttpResponse> {
     let (head, mut body) = upstream_response.into_parts();
@@ -220,7 +226,13 @@ pub(super) async fn response<G: 'static>(
     if is_html {
         let (page, is_complete) = links::read_page(&mut body).await?;
         if is_complete {
-            return Ok(response.body(links::rewrite_page(&page, &target.prefix)));
+            return Ok(
+                match answers.keep(links::rewrite_page(&page, &target.prefix)) {
+                    Ok(page) => response.body(page),
+                    // Not 429, because the pod has already handled the request, and clients would repeat it.
+                    Err(status) => answer::failure(&Status::timeout(status.message)),
+                },
+            );
         }
         buffered.push(Ok(page));
     }
