@@ -49,6 +49,7 @@ mod policies;
 mod priority;
 mod read_by_all;
 mod registration;
+mod related;
 mod resize;
 mod runtime_class;
 mod subresource_steps;
@@ -251,22 +252,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     if is_long || reads_roles {
         return COLLECTION_WORK_BYTES;
     }
-    let bytes = body_bytes + stored_bytes.unwrap_or(0) + admission_bytes(view, request);
+    let bytes = body_bytes + stored_bytes.unwrap_or(0) + related::work_bytes(view, request);
     bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
-}
-
-/// The total size of the quotas and LimitRanges in the request's namespace. Each write in the namespace reads them.
-fn admission_bytes(view: &View, request: &Request) -> usize {
-    let Some(namespace) = &request.namespace else {
-        return 0;
-    };
-    let kinds = ["limitranges", "resourcequotas"].into_iter();
-    let lengths = kinds.map(|kind| {
-        let prefix = format!("{kind}/{namespace}/");
-        let records = view.range(&prefix);
-        records.map(|(_, record)| record.value.len()).sum::<usize>()
-    });
-    lengths.sum()
 }
 
 /// How many operations of a JSON patch insert into a list or remove from it. Each shifts all elements that follow.

@@ -37,6 +37,12 @@ pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), 
     Ok(())
 }
 
+/// The number of containers and init containers of a pod, which need not be valid.
+pub(super) fn container_count(pod: &Value) -> usize {
+    let count = |list: &str| pod["spec"][list].as_array().map_or(0, Vec::len);
+    count("containers") + count("initContainers")
+}
+
 /// Refuses a pod or a PersistentVolumeClaim that violates one of the namespace's LimitRanges.
 fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
     let check = match ctx.kind.kind {

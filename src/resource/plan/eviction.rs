@@ -97,7 +97,7 @@ fn is_ready(pod: &Value) -> bool {
     conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True")
 }
 
-/// The PodDisruptionBudgets that select the pod.
+/// The PodDisruptionBudgets that select the pod. Returns at most two, because two already prevent an eviction.
 fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
     let kind = registry::find("policy", "v1", "poddisruptionbudgets");
     let kind = kind.expect("budgets are in the registry");
@@ -112,6 +112,9 @@ fn budgets_of(ctx: &Context<'_>, pod: &Value) -> Result<Vec<Stored>, Status> {
                 object,
                 revision: record.mod_revision,
             });
+        }
+        if budgets.len() > 1 {
+            break;
         }
     }
     Ok(budgets)

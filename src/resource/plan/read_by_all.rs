@@ -1,7 +1,8 @@
 //! Limits the number and size of objects that are read while handling other requests.
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
-//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
+//! a namespace reads its quotas and LimitRanges. A new pod, claim or Ingress reads all its classes to find the default.
+//! Every node matches the NetworkPolicies against all pods.
 
 use serde_json::Value;
 
@@ -20,6 +21,10 @@ const QUOTAS_MAX: usize = 100;
 /// The maximum total size of a namespace's ResourceQuotas, and also of its LimitRanges, in bytes. Writing an object
 /// rewrites every quota that counts the object.
 const QUOTAS_BYTES_MAX: usize = 128 << 10;
+/// The maximum number of PriorityClasses, and also of StorageClasses and of IngressClasses. Clusters have a few dozen.
+const CLASSES_MAX: usize = 1_000;
+/// The maximum total size of the classes of one kind, in bytes. Reading them takes up to 30 ms.
+const CLASSES_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of NetworkPolicies in a namespace.
 const NETWORK_POLICIES_MAX: usize = 2_000;
 /// The maximum total size of a namespace's NetworkPolicies, in bytes. Each node keeps the policies decoded, which takes
@@ -40,6 +45,7 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         "FlowSchema" | "PriorityLevelConfiguration" => {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
         }
+        "IngressClass" | "PriorityClass" | "StorageClass" => Some((CLASSES_MAX, CLASSES_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }

@@ -10,6 +10,7 @@ mod names;
 mod patch;
 mod pod_range;
 mod priority;
+mod products;
 mod registration;
 mod resize;
 mod services;

@@ -1,0 +1,52 @@
+//! Tests that the work of a write stays limited if many large objects take part in its admission.
+
+use super::*;
+use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
+
+fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
+    work_bytes(&cluster.store.view(), request) >= COLLECTION_WORK_BYTES
+}
+
+/// Adds a name and an annotation of 200 KB.
+fn large(name: &str, mut object: Value) -> Value {
+    object["metadata"] = json!({"name": name, "annotations": {"a": "a".repeat(200_000)}});
+    object
+}
+
+#[test]
+fn a_write_that_reads_large_objects_is_expensive() {
+    let mut new_pod = pod("p");
+    new_pod["spec"]["runtimeClassName"] = json!("default");
+    let new_pod = post("pods", new_pod);
+    let eviction = request("pods", Some("p/eviction"), Verb::Create(json!({})));
+    let claim = post("persistentvolumeclaims", json!({}));
+    for (plural, object, write) in [
+        ("priorityclasses", json!({"value": 1}), &new_pod),
+        ("runtimeclasses", json!({"handler": "runc"}), &new_pod),
+        ("serviceaccounts", json!({}), &new_pod),
+        ("storageclasses", storage_object("storageclasses"), &claim),
+        (
+            "poddisruptionbudgets",
+            json!({"spec": {"minAvailable": 1}}),
+            &eviction,
+        ),
+    ] {
+        let mut cluster = Cluster::new();
+        assert!(!is_expensive(&cluster, write), "{plural}");
+        cluster.create(plural, large("default", object));
+        assert!(is_expensive(&cluster, write), "{plural}");
+    }
+}
+
+#[test]
+fn the_total_size_of_priority_classes_is_limited() {
+    let mut cluster = Cluster::new();
+    let class = |n: usize| {
+        post(
+            "priorityclasses",
+            large(&format!("c{n}"), json!({"value": 1})),
+        )
+    };
+    let refused = (0..6).find_map(|n| cluster.send(&class(n)).err()).unwrap();
+    assert!(refused.message.contains("may have at most"), "{refused}");
+}
