@@ -27,14 +27,36 @@ use crate::store::{Compare, Operation, Revision, Transaction, View};
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
+/// The maximum of a pod's number of containers times the size of its namespace's LimitRanges, in bytes. Each container
+/// gets each default and is compared with each limit. A usual LimitRange has less than 2 KB.
+const CONTAINER_RANGE_BYTES_MAX: usize = 2 << 20;
+
 /// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
 pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     if ctx.kind.kind == "Pod" {
-        for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
+        for (_, range) in limit_ranges(ctx, object)? {
             limit_range::set_defaults(&range, object);
         }
     }
     Ok(())
+}
+
+/// The namespace's LimitRanges. Fails if applying them to all containers of `object` would be too much work.
+fn limit_ranges(
+    ctx: &Context<'_>,
+    object: &Value,
+) -> Result<Vec<(StoredQuota, LimitRange)>, Status> {
+    let ranges = all_in_namespace::<LimitRange>(ctx, "limitranges")?;
+    let bytes: usize = ranges.iter().map(|(stored, _)| stored.value.len()).sum();
+    let containers = container_count(object);
+    if bytes * containers > CONTAINER_RANGE_BYTES_MAX {
+        let why = format!(
+            "spec.containers: {containers} containers are too many for the {bytes} bytes of LimitRanges in this \
+             namespace; the product may be at most {CONTAINER_RANGE_BYTES_MAX}"
+        );
+        return Err(forbidden(ctx, object, &why));
+    }
+    Ok(ranges)
 }
 
 /// The number of containers and init containers of a pod, which need not be valid.
@@ -50,7 +72,7 @@ fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
         "PersistentVolumeClaim" => claim_violations,
         _ => return Ok(()),
     };
-    for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
+    for (_, range) in limit_ranges(ctx, object)? {
         let violations = check(&range, object)?;
         let why = match violations.as_slice() {
             [] => continue,

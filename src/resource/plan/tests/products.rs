@@ -50,3 +50,23 @@ fn the_total_size_of_priority_classes_is_limited() {
     let refused = (0..6).find_map(|n| cluster.send(&class(n)).err()).unwrap();
     assert!(refused.message.contains("may have at most"), "{refused}");
 }
+
+#[test]
+fn containers_times_limit_ranges_is_limited() {
+    let mut cluster = Cluster::new();
+    let defaults: Value = (0..500).map(|n| (format!("a/{n}"), json!("1"))).collect();
+    let limits = json!([{"type": "Container", "default": defaults}]);
+    cluster.create(
+        "limitranges",
+        json!({"metadata": {"name": "l"}, "spec": {"limits": limits}}),
+    );
+    let mut wide = pod("p");
+    wide["spec"]["containers"] = vec![json!({"name": "c"}); 500].into();
+    let wide = post("pods", wide);
+    assert!(is_expensive(&cluster, &wide));
+    let refused = cluster.send(&wide).unwrap_err();
+    assert!(
+        refused.message.contains("500 containers are too many"),
+        "{refused}"
+    );
+}
