@@ -232,16 +232,18 @@ pub(crate) fn is_in_scope(quota: &ResourceQuota, object: Object<'_>) -> bool {
         return true;
     };
     let scopes = spec.scopes.iter().flatten();
-    let scope_requirements = scopes.map(|scope| ScopedResourceSelectorRequirement {
+    let mut scope_requirements = scopes.map(|scope| ScopedResourceSelectorRequirement {
         scope_name: scope.clone(),
         operator: "Exists".to_owned(),
         values: None,
     });
     let selector = spec.scope_selector.as_ref();
-    let expressions = selector.and_then(|selector| selector.match_expressions.clone());
-    scope_requirements
-        .chain(expressions.into_iter().flatten())
-        .all(|scope| has_scope(&scope, object))
+    let expressions = selector.and_then(|selector| selector.match_expressions.as_ref());
+    scope_requirements.all(|scope| has_scope(&scope, object))
+        && expressions
+            .into_iter()
+            .flatten()
+            .all(|scope| has_scope(scope, object))
 }
 
 fn has_scope(scope: &ScopedResourceSelectorRequirement, object: Object<'_>) -> bool {

@@ -27,6 +27,11 @@ use crate::store::{Compare, Operation, Revision, Transaction, View};
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
+/// How many bytes of stored objects one write may decode for quotas that the controller has not counted yet. A write
+/// that needs more is refused until the controller has counted. Kubernetes refuses all such writes.
+const COUNTED_BYTES_MAX: usize = 256 << 10;
+/// Counting an object without decoding it costs as much as decoding this many bytes.
+const UNDECODED_BYTES: usize = 32;
 /// The maximum of a pod's number of containers times the size of its namespace's LimitRanges, in bytes. Each container
 /// gets each default and is compared with each limit. A usual LimitRange has less than 2 KB.
 const CONTAINER_RANGE_BYTES_MAX: usize = 2 << 20;
@@ -272,7 +277,7 @@ fn charge(
         }
     }
     requested.retain(|_, amount| *amount != Quantity::default());
-    let mut quota_updates = Vec::new();
+    let (mut quota_updates, mut counted_bytes) = (Vec::new(), 0);
     for (stored, quota) in quotas {
         let hard = quota::hard(&quota);
         let is_counted = |name: &String| quota::counts_for(&prefix, name);
@@ -294,7 +299,7 @@ fn charge(
         if requested.is_empty() {
             continue;
         }
-        let mut used = current_usage(ctx, &quota, &hard, now)?;
+        let mut used = current_usage(ctx, &quota, &hard, now, &mut counted_bytes)?;
         if let Some(why) = quota::exceeded_error(name, &requested, &used, &hard) {
             return Err(forbidden(ctx, object, &why));
         }
@@ -341,12 +346,13 @@ impl StoredQuota {
 }
 
 /// The current usage of each resource that a quota limits. If the quota's status has no value for a resource yet, this
-/// function adds up the usage of the stored objects.
+/// function adds up the usage of the stored objects, and adds that work to `counted_bytes`.
 fn current_usage(
     ctx: &Context<'_>,
     quota: &ResourceQuota,
     hard: &Amounts,
     now: Timestamp,
+    counted_bytes: &mut usize,
 ) -> Result<Amounts, Status> {
     let known = quota
         .status
@@ -376,6 +382,15 @@ fn current_usage(
         }
         for (_, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
             let object = decode(&prefix, &record.value)?;
+            *counted_bytes += match object {
+                Decoded::Other => UNDECODED_BYTES,
+                _ => record.value.len(),
+            };
+            if *counted_bytes > COUNTED_BYTES_MAX {
+                let name = quota.metadata.name.as_deref().unwrap_or_default();
+                let why = format!("status unknown for quota: {name}; try again");
+                return Err(Status::too_many_requests(why, 1));
+            }
             if !quota::is_in_scope(quota, object.get()) {
                 continue;
             }

@@ -70,3 +70,19 @@ fn containers_times_limit_ranges_is_limited() {
         "{refused}"
     );
 }
+
+#[test]
+fn a_write_does_not_count_many_pods_for_a_new_quota() {
+    let mut cluster = Cluster::new();
+    cluster.create("pods", large("a", pod("a")));
+    cluster.create("pods", large("b", pod("b")));
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"pods": "9"}}});
+    cluster.create("resourcequotas", quota);
+    let new_pod = post("pods", pod("c"));
+    assert_eq!(cluster.send(&new_pod).unwrap_err().code, 429);
+    let status = json!({"status": {"used": {"pods": "2"}}});
+    cluster
+        .send(&merge("resourcequotas", "q/status", status))
+        .unwrap();
+    cluster.send(&new_pod).unwrap();
+}
