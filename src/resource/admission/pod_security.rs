@@ -5,6 +5,7 @@
 
 mod checks;
 
+use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -213,20 +214,21 @@ pub(crate) fn required_level(spec: &Value, annotations: &Value) -> Level {
 }
 
 /// Returns warnings about the existing `pods` of a namespace that violate the namespace's new `enforce` level.
-pub(crate) fn existing_pod_warnings<'a>(
+pub(crate) fn existing_pod_warnings(
     namespace: &str,
     enforce: Rule,
-    pods: impl Iterator<Item = &'a Value>,
+    pods: impl Iterator<Item = impl Borrow<Value>>,
 ) -> Vec<String> {
-    let mut pods_by_reasons = BTreeMap::<String, Vec<&str>>::new();
+    let mut pods_by_reasons = BTreeMap::<String, Vec<String>>::new();
     for pod in pods {
+        let pod: &Value = pod.borrow();
         let violations = Violations::of(enforce, &pod["spec"], &pod["metadata"]["annotations"]);
         if !violations.is_empty() {
             let name = pod["metadata"]["name"].as_str().unwrap_or_default();
             pods_by_reasons
                 .entry(violations.reasons())
                 .or_default()
-                .push(name);
+                .push(name.to_owned());
         }
     }
     if pods_by_reasons.is_empty() {

@@ -127,10 +127,9 @@ fn check_pod_security_labels(
     }
     let pods = format!("pods/{name}/");
     let pods = ctx.view.range(&pods).take(PODS_CHECKED_MAX);
-    let pods: Vec<Value> = pods
-        .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
-        .collect();
-    Ok(existing_pod_warnings(name, new, pods.iter()))
+    // Only one pod is decoded at a time, because all of them together may take gigabytes.
+    let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
+    Ok(existing_pod_warnings(name, new, pods))
 }
 
 /// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be
