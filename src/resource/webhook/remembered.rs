@@ -25,23 +25,42 @@ impl<T> ParseCache<T> {
     pub(crate) fn all(&self, view: &View, prefix: &str, parse: fn(&Value) -> T) -> Vec<Arc<T>> {
         let records = view.range(prefix);
         let objects = records.map(|(key, record)| self.get_or_parse(key, &record.value, parse));
-        objects.collect()
+        let objects: Vec<_> = objects.collect();
+        // Forget deleted objects. Otherwise a client could fill the memory by creating and deleting large objects.
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = entries.keys().filter(|key| key.starts_with(prefix));
+        if cached.count() > objects.len() {
+            entries.retain(|key, _| !key.starts_with(prefix) || view.get(key).is_some());
+        }
+        objects
     }
 
     fn get_or_parse(&self, key: &str, json: &Bytes, parse: fn(&Value) -> T) -> Arc<T> {
         let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((cached_json, parsed)) = entries.get(key)
-            && cached_json == json
+            && (cached_json.as_ptr_range() == json.as_ptr_range() || cached_json == json)
         {
             return parsed.clone();
         }
         let object = serde_json::from_slice(json).unwrap_or_default();
         let parsed = Arc::new(parse(&object));
-        // The limit is doubled because one cache holds two kinds, a mutating kind and a validating kind.
-        if entries.len() >= 2 * OBJECTS_MAX {
-            entries.clear();
-        }
         entries.insert(key.to_owned(), (json.clone(), parsed.clone()));
         parsed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_objects_are_forgotten() {
+        let cache = ParseCache::new();
+        for key in ["a/1", "b/1"] {
+            cache.get_or_parse(key, &Bytes::from_static(b"1"), Value::as_u64);
+        }
+        assert!(cache.all(&View::default(), "a/", Value::as_u64).is_empty());
+        let entries = cache.0.lock().unwrap();
+        assert_eq!(entries.keys().collect::<Vec<_>>(), ["b/1"]);
     }
 }
