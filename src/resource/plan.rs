@@ -239,6 +239,7 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
     let is_long = is_custom
         || needs_cel_evaluation
+        || resource.group == super::webhook::GROUP
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
     let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
         let key = kind.row().key(request.namespace.as_deref(), name);
@@ -478,7 +479,9 @@ impl<'a> Context<'a> {
             }
             None => validate::check_lengths(object, causes),
         }
-        (rules.validate)(object, causes);
+        if read_by_all::check_expressions(self, object, before, causes) {
+            (rules.validate)(object, causes);
+        }
         read_by_all::check(self, object, before, causes);
     }
 

@@ -5,6 +5,7 @@
 //! `plan/webhooks.rs` decides when webhooks run, and `actors/api/webhooks.rs` makes the calls.
 
 pub(crate) mod conditions;
+pub(crate) mod expressions;
 pub(crate) mod matching;
 pub(crate) mod notes;
 pub(crate) mod policy;

@@ -52,7 +52,7 @@ impl Pattern {
 pub struct Patterns {
     compiled: BTreeMap<String, Arc<Pattern>>,
     /// The memory that all expressions take, in bytes.
-    pub(super) bytes: usize,
+    pub(in crate::resource) bytes: usize,
 }
 
 impl Patterns {

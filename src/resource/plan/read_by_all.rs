@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Context;
 use crate::resource::validate::Causes;
-use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
+use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP, expressions};
 
 /// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
 /// two thousand.
@@ -84,4 +84,31 @@ pub(super) fn check(
         );
         causes.forbidden("metadata.name", &why);
     }
+}
+
+/// Whether the expressions of a webhook configuration or a policy fit into the memory limit of their kind. If not, adds
+/// an error. This check runs before validation, because validation parses all expressions.
+pub(super) fn check_expressions(
+    ctx: &Context<'_>,
+    object: &Value,
+    before: Option<&Value>,
+    causes: &mut Causes,
+) -> bool {
+    if ctx.kind.group != GROUP {
+        return true;
+    }
+    let (new_bytes, old_bytes) = (
+        expressions::bytes(object),
+        before.map_or(0, expressions::bytes),
+    );
+    let total_bytes = expressions::stored_bytes(ctx.view, &ctx.kind.key_prefix(None));
+    let (plural, bytes_max) = (ctx.kind.plural, expressions::BYTES_MAX);
+    let fits = new_bytes <= old_bytes || total_bytes + new_bytes <= bytes_max + old_bytes;
+    if !fits {
+        let why = format!(
+            "the parsed expressions of all {plural} together may take at most {bytes_max} bytes of memory"
+        );
+        causes.forbidden("metadata.name", &why);
+    }
+    fits
 }

@@ -86,3 +86,25 @@ fn a_write_does_not_count_many_pods_for_a_new_quota() {
         .unwrap();
     cluster.send(&new_pod).unwrap();
 }
+
+/// A policy for Secrets.
+fn policy(name: &str, mut spec: Value) -> Value {
+    spec["matchConstraints"] = json!({"resourceRules": [secrets_rule()]});
+    json!({"metadata": {"name": name}, "spec": spec})
+}
+
+fn secrets_rule() -> Value {
+    json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["secrets"]})
+}
+
+#[test]
+fn the_memory_of_all_expressions_is_limited() {
+    let mut cluster = Cluster::new();
+    // Each rule counts as 256 KiB.
+    let rules = vec![json!({"expression": "''.matches('(a{99}){50}')"}); 100];
+    let policy = |name| policy(name, json!({"validations": rules}));
+    let policies = "validatingadmissionpolicies";
+    cluster.create(policies, policy("a"));
+    let refused = cluster.send(&post(policies, policy("b"))).unwrap_err();
+    assert!(refused.message.contains("bytes of memory"), "{refused}");
+}

@@ -1,0 +1,50 @@
+//! Measures the memory that the CEL expressions of webhooks and policies take when they are parsed.
+//!
+//! The size of the text says little about it: a regular expression of 12 bytes can take 256 KiB.
+
+use serde_json::Value;
+
+use super::remembered::ParseCache;
+use crate::resource::cel::{Patterns, Program};
+use crate::store::View;
+
+/// The maximum memory of the parsed expressions of all objects of one kind, in bytes. Each node keeps them, and needs
+/// about 0.1 s to parse this much. A usual policy takes 30 KB.
+pub(crate) const BYTES_MAX: usize = 32 << 20;
+/// The fields that hold an expression.
+const FIELDS: [&str; 3] = ["expression", "messageExpression", "valueExpression"];
+
+static MEASURED: ParseCache<usize> = ParseCache::new();
+
+/// The memory of an object's expressions, in bytes. Parsing stops above [`BYTES_MAX`].
+pub(crate) fn bytes(object: &Value) -> usize {
+    let mut total = 0;
+    add_bytes(&object["spec"], &mut total);
+    add_bytes(&object["webhooks"], &mut total);
+    total
+}
+
+/// The memory of the expressions of all objects whose keys begin with `prefix`, in bytes.
+pub(crate) fn stored_bytes(view: &View, prefix: &str) -> usize {
+    let all = MEASURED.all(view, prefix, bytes);
+    all.iter().map(|one| **one).sum()
+}
+
+fn add_bytes(value: &Value, total: &mut usize) {
+    for text in FIELDS.iter().filter_map(|field| value[*field].as_str()) {
+        if *total <= BYTES_MAX {
+            let mut memory = Patterns::default();
+            // Validation reports syntax errors.
+            drop(Program::parse(text, &mut memory));
+            *total += memory.bytes;
+        }
+    }
+    let items = value.as_array().into_iter().flatten();
+    let members = value
+        .as_object()
+        .into_iter()
+        .flat_map(serde_json::Map::values);
+    for inner in items.chain(members) {
+        add_bytes(inner, total);
+    }
+}
