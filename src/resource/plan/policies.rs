@@ -9,6 +9,7 @@ use crate::resource::apply::{Form, merge};
 use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::patch;
 use crate::resource::request::{PatchType, Status};
+use crate::resource::schema::document;
 use crate::resource::schema::json::non_empty_str;
 use crate::resource::selector::Labels;
 use crate::resource::webhook::GROUP;
@@ -162,7 +163,10 @@ pub(super) fn mutate(
                 let patched = match changes.map_err(|violation| to_status(&violation))? {
                     None => continue,
                     Some(MutationResult::Merge(config)) => {
-                        merge(&current, &config, Form::of(ctx.kind))
+                        let merged = merge(&current, &config, Form::of(ctx.kind));
+                        let checked = document::check(&merged);
+                        checked.map_err(|why| to_status(&Violation::invalid(why.to_string())))?;
+                        merged
                     }
                     Some(MutationResult::Patch(patch)) => {
                         let patched = patch::apply(None, &current, PatchType::Json, &patch);

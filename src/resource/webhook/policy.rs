@@ -13,6 +13,7 @@ use super::conditions::{self, Condition, Steps};
 use super::matching::{Matching, Target};
 use super::remembered::ParseCache;
 use crate::resource::cel::{self, Program, Text, Val};
+use crate::resource::limits::DEPTH_MAX;
 use crate::resource::rbac::Authorizer;
 use crate::resource::schema::json::non_empty_str;
 use crate::store::View;
@@ -280,12 +281,34 @@ impl Policy {
         for (name, program) in &self.variables {
             scope.insert("variables", Val::Entries(Rc::new(evaluated.clone())));
             // A variable whose expression fails is left out. Then only the expressions that read the variable fail.
-            if let Ok(value) = program.run(scope.clone(), steps) {
+            if let Ok(value) = program.run(scope.clone(), steps)
+                && is_shallow(&value, DEPTH_MAX, steps)
+            {
                 evaluated.push((Val::Text(Text::Borrowed(name)), value));
             }
         }
         scope.insert("variables", Val::Entries(Rc::new(evaluated)));
         Ok(Some(scope))
+    }
+}
+
+/// Whether the lists and maps that expressions have built are nested less than `depth` times. Each visited value costs a step.
+///
+/// A variable can wrap the previous variable. Without this check, comparing or dropping the last one would overflow the
+/// stack.
+fn is_shallow(value: &Val<'_>, depth: usize, steps: &mut usize) -> bool {
+    if depth == 0 || *steps == 0 {
+        return false;
+    }
+    *steps -= 1;
+    let mut check = |inner: &Val<'_>| is_shallow(inner, depth - 1, steps);
+    match value {
+        Val::List(items) => items.iter().all(check),
+        Val::Entries(entries) => entries
+            .iter()
+            .all(|(key, inner)| check(key) && check(inner)),
+        Val::Optional(Some(inner)) => check(inner),
+        _ => true,
     }
 }
 
@@ -480,5 +503,22 @@ mod tests {
         let patch = json!([{"op": "add", "path": "/metadata/labels/a~1b", "value": "c"}]);
         assert_eq!(change(1), Some(MutationResult::Patch(patch)));
         assert_eq!(change(2), None);
+    }
+
+    #[test]
+    fn a_variable_that_is_nested_too_deeply_is_left_out() {
+        let wrap = |inner: &str| format!("{}{inner}{}", "[".repeat(20), "]".repeat(20));
+        let policy = Policy::read(&json!({"spec": {
+            "variables": [
+                {"name": "a", "expression": wrap("1")},
+                {"name": "b", "expression": wrap("variables.a")},
+                {"name": "c", "expression": wrap("variables.b")},
+                {"name": "d", "expression": wrap("variables.c")},
+            ],
+            "validations": [{"expression": "size(variables.c) == 1"}, {"expression": "size(variables.d) == 1"}],
+        }}));
+        let violations = evaluate(&policy, &Value::Null, &Steps::for_objects(1), &Value::Null);
+        assert_eq!(violations.len(), 1);
+        assert!(violations[0].message.contains("variables.d"));
     }
 }
