@@ -10,7 +10,7 @@ use crate::resource::kinds::registry::{AnyKind, Row};
 use crate::resource::patch;
 use crate::resource::request::{PatchType, Status};
 use crate::resource::schema::document;
-use crate::resource::schema::json::non_empty_str;
+use crate::resource::schema::json::{memory_bytes, non_empty_str};
 use crate::resource::selector::Labels;
 use crate::resource::webhook::GROUP;
 use crate::resource::webhook::matching::Matching;
@@ -23,6 +23,11 @@ const PARAMS_MAX: usize = 100;
 /// The maximum number of bytes that are read to select the parameters of one binding. The limit exists because each
 /// write that matches the policy reads these bytes again.
 const SELECTED_BYTES_MAX: usize = 1 << 20;
+/// Decoding or copying this many bytes of an object costs one step of the request's budget.
+const BYTES_PER_STEP: usize = 8;
+/// The steps that applying a mutation costs, in addition to the object's size. Defaults are applied again after each
+/// mutation, which reads other objects.
+const MUTATION_STEPS: usize = 10_000;
 
 /// Whether any policy has a rule that matches the change. `is_mutating` chooses mutating or validating policies.
 fn has_matching_policy(ctx: &Context<'_>, is_mutating: bool, change: Change<'_>) -> bool {
@@ -91,7 +96,7 @@ fn apply_actions(
     for (index, violation) in evaluation.violations {
         let why = &violation.message;
         if binding.warns {
-            ctx.warnings.borrow_mut().push(format!(
+            ctx.warn(format!(
                 "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{name}': {why}"
             ));
         }
@@ -174,6 +179,8 @@ pub(super) fn mutate(
                     }
                 };
                 current = normalize(&patched)?;
+                ctx.steps
+                    .subtract(MUTATION_STEPS + memory_bytes(&current) / BYTES_PER_STEP);
             }
             Ok(())
         },
@@ -229,7 +236,9 @@ fn for_each_match(
 
 /// The parameter objects that a binding selects. If the policy takes no parameters, the result is a single `null`.
 fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<Value>, String> {
-    let Some((api_version, kind)) = &policy.params else {
+    // Without steps the policy fails, whatever its parameters are.
+    let Some((api_version, kind)) = policy.params.as_ref().filter(|_| !ctx.steps.is_used_up())
+    else {
         return Ok(vec![Value::Null]);
     };
     let param_kind = AnyKind::of_type(ctx.view, api_version, kind);
@@ -248,6 +257,7 @@ fn params(ctx: &Context<'_>, policy: &Policy, binding: &Binding) -> Result<Vec<V
         if let AnyKind::Custom(resource) = &param_kind {
             resource.convert_for_client(&mut object);
         }
+        ctx.steps.subtract(memory_bytes(&object) / BYTES_PER_STEP);
         object
     };
     let objects: Vec<Value> = if let Some(name) = non_empty_str(&reference["name"]) {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::change::Change;
 use super::{Context, conversion, policies};
 use crate::resource::kinds::registry::{AnyKind, Row};
+use crate::resource::limits::shorten_message;
 use crate::resource::outside::Question;
 use crate::resource::patch;
 use crate::resource::request::{OWN_USERS, PatchType, Request, Status, Verb};
@@ -23,6 +24,8 @@ use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
 const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";
+/// The maximum number of warnings that policies and webhooks add to one request. A response carries no more than this.
+const WARNINGS_MAX: usize = 32;
 /// The user names of Kubernetes' own controllers start with this prefix. Admission policies often exempt these users.
 const CONTROLLER_USER_PREFIX: &str = "system:serviceaccount:kube-system:";
 const CONTROLLER_GROUPS: [&str; 3] = [
@@ -243,6 +246,14 @@ impl Context<'_> {
         !self.request.is_internal() || self.request.options.heard.is_some()
     }
 
+    /// Adds a warning for the client, unless the request has enough warnings.
+    pub(super) fn warn(&self, text: String) {
+        let mut warnings = self.warnings.borrow_mut();
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(shorten_message(text));
+        }
+    }
+
     /// The subresource that webhook rules are matched against. Internal writes to a CustomResourceDefinition count as
     /// writes to `status`, as in Kubernetes. So a webhook for CustomResourceDefinitions cannot stop Kagero from
     /// removing their finalizer.
@@ -336,7 +347,9 @@ impl Context<'_> {
             }
             let verdict = Verdict::read(hook, &uid, &answer);
             if let Verdict::Allowed { warnings, .. } = &verdict {
-                self.warnings.borrow_mut().extend(warnings.iter().cloned());
+                for warning in warnings {
+                    self.warn(warning.clone());
+                }
             }
             return CallState::Responded(verdict, version.to_owned());
         }

@@ -33,6 +33,16 @@ impl Steps {
         Self(Cell::new(count * REQUEST_STEPS_MAX))
     }
 
+    /// Subtracts steps for work outside of expressions, such as reading parameters.
+    pub(crate) fn subtract(&self, steps: usize) {
+        self.0.set(self.0.get().saturating_sub(steps));
+    }
+
+    /// Whether no step is left.
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.0.get() == 0
+    }
+
     /// Runs `compute` with at most `steps_max` steps. Then subtracts the used steps from this budget.
     pub(crate) fn spend<T>(&self, steps_max: usize, compute: impl FnOnce(&mut usize) -> T) -> T {
         let budget = steps_max.min(self.0.get());

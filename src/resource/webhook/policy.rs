@@ -15,11 +15,17 @@ use super::remembered::ParseCache;
 use crate::resource::cel::{self, Program, Text, Val};
 use crate::resource::limits::DEPTH_MAX;
 use crate::resource::rbac::Authorizer;
-use crate::resource::schema::json::non_empty_str;
+use crate::resource::schema::json::{min_encoded_bytes, non_empty_str};
 use crate::store::View;
 
 /// The maximum number of CEL evaluation steps for one policy in one write. They take about 0.1 s.
 const STEPS_MAX: usize = 2_000_000;
+/// The steps that starting an expression costs, even if the expression fails at once.
+const EXPRESSION_STEPS: usize = 16;
+/// Copying this many bytes of a message or an annotation costs one step.
+const COPIED_BYTES_PER_STEP: usize = 64;
+/// The longest result of a `messageExpression`, in bytes. A longer result is ignored, as in Kubernetes.
+const COMPUTED_MESSAGE_BYTES_MAX: usize = 5 << 10;
 
 const VALIDATING_PREFIX: &str = "validatingadmissionpolicies.admissionregistration.k8s.io/";
 const MUTATING_PREFIX: &str = "mutatingadmissionpolicies.admissionregistration.k8s.io/";
@@ -44,6 +50,8 @@ pub(crate) struct Policy {
     /// `auditAnnotations`: each key with the expression that computes its value.
     notes: Vec<(String, Program)>,
     mutations: Vec<Mutation>,
+    /// The steps that each evaluation costs in addition to the steps of its expressions.
+    fixed_steps: usize,
 }
 
 #[derive(Debug)]
@@ -163,6 +171,10 @@ impl Policy {
         let note =
             |item: &Value| Some((text(&item["key"]), parse_program(item, "valueExpression")?));
         let params = &spec["paramKind"];
+        // Each variable gets a copy of the list of all variables before it.
+        let variables = list("variables").count();
+        let expressions =
+            1 + variables + list("validations").count() + list("matchConditions").count();
         Self {
             name: text(&object["metadata"]["name"]),
             matching: Matching::read(&spec["matchConstraints"], "resourceRules"),
@@ -176,6 +188,9 @@ impl Policy {
             validations: list("validations").filter_map(Validation::read).collect(),
             notes: list("auditAnnotations").filter_map(note).collect(),
             mutations: list("mutations").filter_map(Mutation::read).collect(),
+            fixed_steps: expressions * EXPRESSION_STEPS
+                + variables * variables / 4
+                + min_encoded_bytes(spec) / COPIED_BYTES_PER_STEP,
         }
     }
 
@@ -196,6 +211,7 @@ impl Policy {
             for (key, program) in &self.notes {
                 match program.run(variables.clone(), steps) {
                     Ok(Val::Text(text)) if !text.trim().is_empty() => {
+                        *steps = steps.saturating_sub(text.len() / COPIED_BYTES_PER_STEP);
                         let key = format!("{}/{key}", self.name);
                         evaluation.notes.push((key, text.trim().to_owned()));
                     }
@@ -271,6 +287,10 @@ impl Policy {
             authorizer,
             ..
         } = write;
+        write.steps.subtract(self.fixed_steps);
+        if write.steps.is_used_up() {
+            return Err("the policies take too many steps for this request".to_owned());
+        }
         let mut scope = conditions::variables(object, before, request, authorizer);
         scope.insert("params", cel::object(params));
         scope.insert("namespaceObject", cel::object(write.namespace));
@@ -355,7 +375,11 @@ impl Validation {
         let custom_message =
             custom_message.and_then(|program| program.run(variables.clone(), steps).ok());
         let custom_message = match custom_message {
-            Some(Val::Text(text)) if !text.trim().is_empty() => Some(text.trim().to_owned()),
+            Some(Val::Text(text))
+                if text.len() <= COMPUTED_MESSAGE_BYTES_MAX && !text.trim().is_empty() =>
+            {
+                Some(text.trim().to_owned())
+            }
             _ => None,
         };
         let message = custom_message.or_else(|| self.message.clone());

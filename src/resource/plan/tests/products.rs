@@ -108,3 +108,48 @@ fn the_memory_of_all_expressions_is_limited() {
     let refused = cluster.send(&post(policies, policy("b"))).unwrap_err();
     assert!(refused.message.contains("bytes of memory"), "{refused}");
 }
+
+fn new_secret() -> Request {
+    post("secrets", json!({"metadata": {"name": "s"}}))
+}
+
+/// Creates bindings of the validating policy `p`.
+fn bind(cluster: &mut Cluster, count: usize, mut spec: Value) {
+    spec["policyName"] = json!("p");
+    for n in 0..count {
+        let binding = json!({"metadata": {"name": format!("b{n}")}, "spec": spec});
+        cluster.create("validatingadmissionpolicybindings", binding);
+    }
+}
+
+#[test]
+fn warnings_of_policies_are_limited() {
+    let mut cluster = Cluster::new();
+    let rules = vec![json!({"expression": "false"}); 100];
+    cluster.create(
+        "validatingadmissionpolicies",
+        policy("p", json!({"validations": rules})),
+    );
+    bind(&mut cluster, 2, json!({"validationActions": ["Warn"]}));
+    assert_eq!(cluster.send(&new_secret()).unwrap().warnings.len(), 32);
+}
+
+#[test]
+fn reading_parameters_costs_steps() {
+    let mut cluster = Cluster::new();
+    let data = json!({"a": "a".repeat(1_000_000)});
+    cluster.create(
+        "configmaps",
+        json!({"metadata": {"name": "m"}, "data": data}),
+    );
+    let spec = json!({"validations": [{"expression": "true"}], "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"}});
+    cluster.create("validatingadmissionpolicies", policy("p", spec));
+    let reference = json!({"name": "m", "parameterNotFoundAction": "Deny"});
+    bind(
+        &mut cluster,
+        100,
+        json!({"validationActions": ["Deny"], "paramRef": reference}),
+    );
+    let refused = cluster.send(&new_secret()).unwrap_err();
+    assert!(refused.message.contains("too many steps"), "{refused}");
+}
