@@ -46,8 +46,8 @@ impl Status {
     }
 }
 
-/// Whether a request may need webhook calls. The webhooks' label selectors are not checked here, so the request may
-/// need no call in the end.
+/// Whether a request may need webhook calls. The webhooks' label selectors and the object's name are not checked
+/// here, so the request may need no call in the end.
 pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
@@ -68,7 +68,7 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
             operation,
             kind: &row,
             subresource: request.subresource.as_deref().unwrap_or_default(),
-            name: request.name.as_deref().unwrap_or_default(),
+            name: None,
         };
         let mut hooks = hooks.iter().flatten();
         hooks.any(|hook| hook.matching.version(&target).is_some())
@@ -86,7 +86,7 @@ pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_
         operation,
         kind,
         subresource: request.subresource.as_deref().unwrap_or_default(),
-        name: request.name.as_deref().unwrap_or_default(),
+        name: None,
     };
     let mutating_flags = [true, false].into_iter();
     let mut combinations =
@@ -270,7 +270,7 @@ impl Context<'_> {
             operation: change.operation,
             kind: self.kind,
             subresource: self.subresource(),
-            name: change.name,
+            name: Some(change.name),
         }
     }
 

@@ -13,7 +13,8 @@ pub(crate) struct Target<'a> {
     pub kind: &'a Row<'a>,
     /// The subresource, such as `status`. Empty if the request is for the object itself.
     pub subresource: &'a str,
-    pub name: &'a str,
+    /// The object's name. `None` stands for any name, because the path of a new object has no name.
+    pub name: Option<&'a str>,
 }
 
 /// One rule of a webhook or a policy. It lists the operations and resources that match.
@@ -50,6 +51,10 @@ impl Rule {
     }
 
     fn matches(&self, target: &Target<'_>, version: &str) -> bool {
+        list_matches(&self.versions, version) && self.matches_some_version(target)
+    }
+
+    fn matches_some_version(&self, target: &Target<'_>) -> bool {
         let kind = target.kind;
         let in_scope = match self.scope.as_str() {
             "Cluster" => !kind.namespaced,
@@ -59,8 +64,10 @@ impl Rule {
         in_scope
             && list_matches(&self.operations, target.operation)
             && list_matches(&self.groups, kind.group)
-            && list_matches(&self.versions, version)
-            && (self.names.is_empty() || self.names.iter().any(|name| name == target.name))
+            && (self.names.is_empty()
+                || target
+                    .name
+                    .is_none_or(|name| self.names.iter().any(|listed| listed == name)))
             && self.resources.iter().any(|resource| {
                 let (plural, subresource) = resource.split_once('/').unwrap_or((resource, ""));
                 (plural == "*" || plural == kind.plural)
@@ -116,25 +123,33 @@ impl Matching {
     /// Returns the API version in which a rule matches the target. The version of the request is preferred. Returns
     /// `None` if no rule matches.
     pub(crate) fn version<'a>(&self, target: &Target<'a>) -> Option<&'a str> {
-        let any_matches =
-            |rules: &[Rule], version: &str| rules.iter().any(|rule| rule.matches(target, version));
+        // Most rules are about other resources. This check is much cheaper than listing the resource's versions.
+        if !self.matches_any_resource
+            && !self
+                .rules
+                .iter()
+                .any(|rule| rule.matches_some_version(target))
+        {
+            return None;
+        }
         let mut versions = vec![target.kind.version];
         if self.matches_any_version {
             versions.extend(other_versions(target.kind));
         }
-        if versions
-            .iter()
-            .any(|version| any_matches(&self.excluded_rules, version))
-        {
+        // A rule that excludes some names does not exclude an unknown name.
+        let excludes = |rule: &Rule| {
+            (target.name.is_some() || rule.names.is_empty())
+                && versions.iter().any(|version| rule.matches(target, version))
+        };
+        if self.excluded_rules.iter().any(excludes) {
             return None;
         }
         if self.matches_any_resource {
             return Some(target.kind.version);
         }
-        let candidates = versions.into_iter();
-        candidates
-            .into_iter()
-            .find(|version| any_matches(&self.rules, version))
+        let is_matched =
+            |version: &&str| self.rules.iter().any(|rule| rule.matches(target, version));
+        versions.into_iter().find(is_matched)
     }
 
     /// Whether `namespaceSelector` matches a namespace with these labels. `None` stands for an object without a
@@ -181,7 +196,7 @@ mod tests {
             operation,
             kind,
             subresource,
-            name: "a",
+            name: Some("a"),
         };
         Matching::read(&json!({"rules": [rule]}), "rules")
             .version(&target)
@@ -221,7 +236,7 @@ mod tests {
             operation: "UPDATE",
             kind: find("autoscaling", "v2", "horizontalpodautoscalers").unwrap(),
             subresource: "",
-            name: "a",
+            name: Some("a"),
         };
         let equivalent = Matching::read(&json!({"rules": rules}), "rules");
         assert_eq!(equivalent.version(&target), Some("v1"));

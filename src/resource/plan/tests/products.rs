@@ -153,3 +153,13 @@ fn reading_parameters_costs_steps() {
     let refused = cluster.send(&new_secret()).unwrap_err();
     assert!(refused.message.contains("too many steps"), "{refused}");
 }
+
+#[test]
+fn a_policy_for_one_name_makes_a_creation_expensive() {
+    let mut cluster = Cluster::new();
+    let mut policy = policy("p", json!({"validations": [{"expression": "true"}]}));
+    policy["spec"]["matchConstraints"]["resourceRules"][0]["resourceNames"] = json!(["s"]);
+    cluster.create("validatingadmissionpolicies", policy);
+    bind(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
+    assert!(is_expensive(&cluster, &new_secret()));
+}
