@@ -4,6 +4,8 @@
 //! webhooks; all other keys are written meanwhile. Status updates and Events skip admission, because no user requested
 //! them.
 
+use std::mem::{Discriminant, discriminant};
+
 use actix::prelude::*;
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
@@ -16,7 +18,7 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::resource::plan::may_need_webhooks;
-use crate::resource::{Reply, Request, Status};
+use crate::resource::{Reply, Request, ResourceName, Status, Verb};
 use crate::store::View;
 
 /// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
@@ -52,12 +54,12 @@ struct Admitted {
 
 impl AdmissionClient {
     /// Returns a view of the store if a webhook applies to any of these writes.
-    fn view_if_needed(&self, requests: &[Request]) -> Option<View> {
+    fn view_if_needed(&self, requests: &[Request], needs: &mut Needs) -> Option<View> {
         let cluster_view = self.cluster_view.borrow();
         let view = &cluster_view.as_ref()?.view;
         let is_needed = requests
             .iter()
-            .any(|request| needs_admission(view, request));
+            .any(|request| needs.admission(view, request));
         is_needed.then(|| view.clone())
     }
 
@@ -68,9 +70,9 @@ impl AdmissionClient {
         requests: Vec<Request>,
         submit: Recipient<Submit>,
     ) -> Vec<Result<Reply, Status>> {
-        let all = requests.into_iter().enumerate();
+        let (all, mut needs) = (requests.into_iter().enumerate(), Needs::default());
         let (with_webhooks, direct): (Vec<_>, Vec<_>) =
-            all.partition(|(_, request)| needs_admission(&view, request));
+            all.partition(|(_, request)| needs.admission(&view, request));
         let (positions, direct): (Vec<usize>, Vec<Request>) = direct.into_iter().unzip();
         let mut replies = Vec::new();
         if !direct.is_empty() {
@@ -93,8 +95,26 @@ impl AdmissionClient {
     }
 }
 
-fn needs_admission(view: &View, request: &Request) -> bool {
-    request.subresource.is_none() && may_need_webhooks(view, request)
+/// Remembers which resources and verbs need admission, while the view does not change. One round may have thousands of
+/// writes, and a cluster may have thousands of webhooks.
+#[derive(Default)]
+struct Needs(Vec<(ResourceName, Discriminant<Verb>, bool)>);
+
+impl Needs {
+    /// Whether a controller's write needs admission.
+    fn admission(&mut self, view: &View, request: &Request) -> bool {
+        if request.subresource.is_some() {
+            return false;
+        }
+        let verb = discriminant(&request.verb);
+        let mut known = self.0.iter();
+        if let Some(found) = known.find(|one| one.0 == request.resource && one.1 == verb) {
+            return found.2;
+        }
+        let is_needed = may_need_webhooks(view, request);
+        self.0.push((request.resource.clone(), verb, is_needed));
+        is_needed
+    }
 }
 
 impl ControllerHost {
@@ -117,11 +137,12 @@ impl ControllerHost {
         &mut self,
         writes: KeyWrites,
         batch: &mut Batch,
+        needs: &mut Needs,
         ctx: &mut Context<Self>,
     ) -> Option<KeyWrites> {
         let start = batch.requests.len() - writes.requests;
         let client_and_view = self.admission.as_ref().and_then(|client| {
-            let view = client.view_if_needed(&batch.requests[start..])?;
+            let view = client.view_if_needed(&batch.requests[start..], needs)?;
             Some((client.clone(), view))
         });
         let (Some((client, view)), Some(leading)) = (client_and_view, &mut self.leading) else {
@@ -183,12 +204,12 @@ impl Handler<RoundEnded> for ControllerHost {
         };
         leading.reconciling = false;
         leading.leftover_keys = message.leftover_keys;
-        let mut batch = Batch::default();
+        let (mut batch, mut needs) = (Batch::default(), Needs::default());
         for reconciled in message.done {
             let Some(writes) = self.on_reconciled(reconciled, &mut batch) else {
                 continue;
             };
-            let Some(writes) = self.admit(writes, &mut batch, ctx) else {
+            let Some(writes) = self.admit(writes, &mut batch, &mut needs, ctx) else {
                 continue;
             };
             batch.keys.push(writes);
@@ -231,5 +252,32 @@ impl Handler<Admitted> for ControllerHost {
         let now = self.clock.now();
         self.on_replies(message.writes, &message.replies, now);
         self.turn(ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+    use crate::resource::Options;
+
+    #[test]
+    fn webhooks_are_searched_once_for_each_resource_and_verb() {
+        let (mut needs, view) = (Needs::default(), View::default());
+        for verb in [Verb::Create, Verb::Update, Verb::Create] {
+            let request = Request {
+                resource: ResourceName::new("", "v1", "pods"),
+                namespace: None,
+                name: None,
+                subresource: None,
+                verb: verb(Value::Null),
+                options: Options::default(),
+                user: String::new(),
+                groups: Vec::new(),
+            };
+            assert!(!needs.admission(&view, &request));
+        }
+        assert_eq!(needs.0.len(), 2);
     }
 }
