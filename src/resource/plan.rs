@@ -166,6 +166,7 @@ fn plan_once(
         first_revision,
         questions,
         needs_webhook_call: Cell::new(false),
+        copies: webhooks::Copies::default(),
         steps: Steps::for_objects(match &request.verb {
             // Deleting a collection gets ten times the evaluation budget of one object, however many objects it has.
             Verb::DeleteCollection { .. } => 10,
@@ -239,6 +240,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
     let is_long = is_custom
         || needs_cel_evaluation
+        // The object is copied for each webhook, and each answer may be large.
+        || request.options.heard.is_some()
         || resource.group == super::webhook::GROUP
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
     let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
@@ -317,6 +320,7 @@ struct Context<'a> {
     questions: &'a RefCell<Vec<Question>>,
     /// Whether a webhook must be called, but the request has no `options.heard` to hold the webhook's answer.
     needs_webhook_call: Cell<bool>,
+    copies: webhooks::Copies,
     /// The remaining evaluation budget for policies and match conditions.
     steps: Steps,
     /// The webhooks' warnings for the client.

@@ -5,6 +5,7 @@
 //! (`actors/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
 //! nodes. Otherwise a webhook that hangs could block the status updates of all pods.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::resource::limits::shorten_message;
 use crate::resource::outside::Question;
 use crate::resource::patch;
 use crate::resource::request::{OWN_USERS, PatchType, Request, Status, Verb};
-use crate::resource::schema::json::non_empty_str;
+use crate::resource::schema::json::{memory_bytes, non_empty_str};
 use crate::resource::webhook::matching::Target;
 use crate::resource::webhook::{GROUP, Hook, HookKind, Verdict, all, conditions, policy};
 use crate::store::View;
@@ -33,6 +34,22 @@ const CONTROLLER_GROUPS: [&str; 3] = [
     "system:serviceaccounts:kube-system",
     "system:authenticated",
 ];
+
+/// The maximum memory of all copies that one plan makes for webhooks, in bytes. Each webhook gets its own copy of each
+/// object. Making this many copies takes a few seconds.
+const COPIED_BYTES_MAX: usize = 1 << 30;
+/// If the questions of a plan take this much memory, in bytes, the other webhooks are called after these have answered.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+/// The estimated memory of a question without its objects and its CA bundle, in bytes.
+const QUESTION_BYTES: usize = 8 << 10;
+
+/// Counts the memory of the copies that one plan makes for webhooks, in bytes.
+#[derive(Default)]
+pub(super) struct Copies {
+    total: Cell<usize>,
+    /// The copies in questions that have no answer yet.
+    pending: Cell<usize>,
+}
 
 impl Status {
     /// 429: the write needs webhook responses that it does not have yet. Nothing was written.
@@ -294,6 +311,10 @@ impl Context<'_> {
         if !is_selected {
             return Ok(CallState::NotMatched);
         }
+        let bytes = self.count_copy(hook, change)?;
+        if self.copies.pending.get() >= PENDING_BYTES_MAX {
+            return Ok(CallState::Pending);
+        }
         let version = if self.kind.rules.custom.is_some() {
             version
         } else {
@@ -320,7 +341,28 @@ impl Context<'_> {
         }
         admission_request["object"] = object;
         admission_request["oldObject"] = before;
-        Ok(self.lookup_response(hook, admission_request, version))
+        let state = self.lookup_response(hook, admission_request, version);
+        if matches!(state, CallState::Pending) {
+            self.copies.pending.set(self.copies.pending.get() + bytes);
+        }
+        Ok(state)
+    }
+
+    /// Counts the copy of a change for one webhook, and returns its memory in bytes.
+    fn count_copy(&self, hook: &Hook, change: Change<'_>) -> Result<usize, Status> {
+        let objects = memory_bytes(change.object) + memory_bytes(change.before);
+        let bytes =
+            QUESTION_BYTES + objects + hook.server.ca_bundle.len() + hook.server.url().len();
+        let total = self.copies.total.get() + bytes;
+        self.copies.total.set(total);
+        if total > COPIED_BYTES_MAX {
+            self.questions.borrow_mut().clear();
+            return Err(Status::too_large(format!(
+                "the copies of this request's objects for all admission webhooks would take more than \
+                 {COPIED_BYTES_MAX} bytes; use fewer webhooks, or write fewer or smaller objects"
+            )));
+        }
+        Ok(bytes)
     }
 
     /// Returns the webhook's response if it has already arrived. Otherwise records in `self.questions` that the webhook

@@ -1,7 +1,10 @@
 //! Tests that the work of a write stays limited if many large objects take part in its admission.
 
+use std::sync::Arc;
+
 use super::*;
-use crate::resource::plan::{COLLECTION_WORK_BYTES, work_bytes};
+use crate::resource::outside::Answers;
+use crate::resource::plan::{COLLECTION_WORK_BYTES, questions, work_bytes};
 
 fn is_expensive(cluster: &Cluster, request: &Request) -> bool {
     work_bytes(&cluster.store.view(), request) >= COLLECTION_WORK_BYTES
@@ -162,4 +165,32 @@ fn a_policy_for_one_name_makes_a_creation_expensive() {
     cluster.create("validatingadmissionpolicies", policy);
     bind(&mut cluster, 1, json!({"validationActions": ["Deny"]}));
     assert!(is_expensive(&cluster, &new_secret()));
+}
+
+#[test]
+fn the_copies_for_webhooks_are_limited() {
+    let mut cluster = Cluster::new();
+    let hook = |n: usize| {
+        json!({"name": format!("h{n}.a.b"), "clientConfig": {"url": "https://a/"}, "rules": [secrets_rule()],
+            "sideEffects": "None", "admissionReviewVersions": ["v1"]})
+    };
+    let hooks: Vec<Value> = (0..1_000).map(hook).collect();
+    cluster.create(
+        "validatingwebhookconfigurations",
+        json!({"metadata": {"name": "w"}, "webhooks": hooks}),
+    );
+    let mut ask = |bytes: usize| {
+        let secret = json!({"metadata": {"name": "s"}, "stringData": {"a": "a".repeat(bytes)}});
+        let mut request = post("secrets", secret);
+        request.options.heard = Some(Arc::new(Answers::new(cluster.now, 1)));
+        assert!(is_expensive(&cluster, &request));
+        let mut stamp = Stamp {
+            now: cluster.now,
+            entropy: &mut cluster.entropy,
+            pod_security: cluster.pod_security,
+        };
+        questions(&cluster.store.view(), &request, &mut stamp).map(|all| all.len())
+    };
+    assert!(ask(600_000).unwrap() < 100);
+    assert_eq!(ask(1_000_000).unwrap_err().code, 413);
 }
