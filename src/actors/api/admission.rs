@@ -4,6 +4,8 @@
 //! each webhook response, so no lock is held and no queue is blocked while a webhook is slow. If the object changes in
 //! the meantime, the webhooks are called again with the new object.
 
+use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,8 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{Consistency, Consult, Submit};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
-use crate::resource::outside::Answers;
+use crate::resource::outside::{Answers, Question};
+use crate::resource::schema::json::memory_bytes;
 use crate::resource::{Reply, Request, Status};
 
 /// The time limit for all webhook calls of one write together. Kubernetes has the same limit for a request.
@@ -27,6 +30,45 @@ const WEBHOOKS_TIMEOUT: Duration = Duration::from_secs(60);
 const CALLS_MAX: usize = 16;
 /// The maximum number of attempts to submit a write whose objects change while the webhooks are called.
 const SUBMITS_MAX: usize = 8;
+/// The maximum memory of the questions and answers of all writes on this node, in bytes. A write holds no seat while it
+/// waits for webhooks, so thousands of writes may wait.
+const HELD_BYTES_MAX: usize = 192 << 20;
+/// Questions or answers of one write up to this size, in bytes, are accepted even if other writes use up the limit.
+const SMALL_BYTES: usize = 64 << 10;
+
+/// Memory that one write holds. It is subtracted from the node's total when this is dropped.
+struct Held {
+    total: Rc<Cell<usize>>,
+    bytes: usize,
+}
+
+impl Held {
+    fn new(total: &Rc<Cell<usize>>) -> Self {
+        let total = total.clone();
+        Self { total, bytes: 0 }
+    }
+
+    /// Counts more bytes. Fails if the node's limit is reached.
+    fn add(&mut self, bytes: usize) -> Result<(), Status> {
+        self.bytes += bytes;
+        self.total.set(self.total.get() + bytes);
+        if self.bytes > SMALL_BYTES && self.total.get() > HELD_BYTES_MAX {
+            let why = "the requests to admission webhooks and their answers take too much memory on this node";
+            return Err(Status::too_many_requests(why, 1));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.total.set(self.total.get() - self.bytes);
+    }
+}
+
+fn question_bytes(question: &Question) -> usize {
+    memory_bytes(&question.body) + question.server.ca_bundle.len()
+}
 
 /// Runs writes through the admission webhooks. Cheap to clone.
 #[derive(Clone)]
@@ -36,6 +78,8 @@ pub struct Admission {
     webhooks: Webhooks,
     clock: Rc<dyn Clock>,
     entropy: Entropy,
+    /// The memory of all questions and answers, in bytes.
+    held_bytes: Rc<Cell<usize>>,
 }
 
 impl Admission {
@@ -53,6 +97,7 @@ impl Admission {
             webhooks,
             clock,
             entropy,
+            held_bytes: Rc::default(),
         }
     }
 
@@ -77,9 +122,16 @@ impl Admission {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let mut request = Arc::new(request);
         let mut consistency = Consistency::AtLeast(0);
+        let mut held = Held::new(&self.held_bytes);
         for _ in 0..SUBMITS_MAX {
-            self.call_webhooks(&mut request, consistency, deadline, &acquire_permit)
-                .await?;
+            self.call_webhooks(
+                &mut request,
+                &mut held,
+                consistency,
+                deadline,
+                &acquire_permit,
+            )
+            .await?;
             let _permit = acquire_permit().await?;
             let replies = self.submit.send(Submit(vec![Request::clone(&request)]));
             let replies = replies.await;
@@ -99,14 +151,22 @@ impl Admission {
     pub async fn check_connect(&self, request: Request) -> Result<(), Status> {
         let deadline = Instant::now() + WEBHOOKS_TIMEOUT;
         let (mut request, consistency) = (Arc::new(request), Consistency::AtLeast(0));
-        self.call_webhooks(&mut request, consistency, deadline, &async || Ok(()))
-            .await
+        let mut held = Held::new(&self.held_bytes);
+        self.call_webhooks(
+            &mut request,
+            &mut held,
+            consistency,
+            deadline,
+            &async || Ok(()),
+        )
+        .await
     }
 
-    /// Calls webhooks until the request has all the responses that it needs.
+    /// Calls webhooks until the request has all the responses that it needs. `held` counts their memory.
     async fn call_webhooks<T>(
         &self,
         request: &mut Arc<Request>,
+        held: &mut Held,
         consistency: Consistency,
         deadline: Instant,
         acquire_permit: &impl AsyncFn() -> Result<T, Status>,
@@ -126,17 +186,28 @@ impl Admission {
             if questions.is_empty() {
                 return Ok(());
             }
+            let mut held_questions = Held::new(&self.held_bytes);
+            held_questions.add(questions.iter().map(question_bytes).sum())?;
             let calls = stream::iter(&questions);
             let calls = calls.map(async |question| {
                 let answer = self.webhooks.ask(&view, question).await;
                 (question.id, answer)
             });
-            let answers = calls.buffer_unordered(CALLS_MAX).collect::<Vec<_>>();
+            let answers = async {
+                let mut calls = pin!(calls.buffer_unordered(CALLS_MAX));
+                let mut answers = Vec::new();
+                while let Some((id, answer)) = calls.next().await {
+                    held.add(answer.as_ref().map_or(0, memory_bytes))?;
+                    answers.push((id, answer));
+                }
+                Ok::<_, Status>(answers)
+            };
             let Ok(answers) = timeout_at(deadline, answers).await else {
                 let seconds = WEBHOOKS_TIMEOUT.as_secs();
                 let reason = format!("the admission webhooks did not answer within {seconds} s");
                 return Err(Status::timeout(reason));
             };
+            let answers = answers?;
             let responses = &mut Arc::make_mut(request).options.heard;
             if let Some(responses) = responses.as_mut().map(Arc::make_mut) {
                 for (question, answer) in answers {
@@ -144,5 +215,21 @@ impl Admission {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_small_writes_may_exceed_the_memory_limit() {
+        let total = Rc::default();
+        let (mut large, mut small) = (Held::new(&total), Held::new(&total));
+        large.add(HELD_BYTES_MAX).unwrap();
+        small.add(SMALL_BYTES).unwrap();
+        assert_eq!(small.add(1).unwrap_err().code, 429);
+        drop((large, small));
+        assert_eq!(total.get(), 0);
     }
 }

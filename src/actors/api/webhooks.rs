@@ -28,6 +28,7 @@ use crate::env::network::{BoxStream, Network};
 use crate::env::tls::User;
 use crate::env::workers::Workers;
 use crate::resource::outside::{Address, Answer, Question};
+use crate::resource::schema::document;
 use crate::store::View;
 
 /// The maximum size of a response, in bytes. It is enough for a base64-encoded patch that replaces the largest possible
@@ -94,7 +95,9 @@ impl Webhooks {
             .header(USER_AGENT, "kagero-admission")
             .body(Full::new(Bytes::from(body)))
             .map_err(io::Error::other)?;
-        self.request_json(stream, request).await
+        // An answer about one object has the limits of a client's body. A conversion may return many objects.
+        let is_review = question.body["kind"] == "AdmissionReview";
+        self.request(stream, request, is_review).await
     }
 
     /// Sends a request over a connection, and reads the JSON of its answer.
@@ -102,6 +105,16 @@ impl Webhooks {
         &self,
         stream: BoxStream,
         request: hyper::Request<Full<Bytes>>,
+    ) -> io::Result<Value> {
+        self.request(stream, request, false).await
+    }
+
+    /// Like [`Self::request_json`]. With `is_limited`, the answer must be within the limits of `resource/limits.rs`.
+    async fn request(
+        &self,
+        stream: BoxStream,
+        request: hyper::Request<Full<Bytes>>,
+        is_limited: bool,
     ) -> io::Result<Value> {
         let handshake_result = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
         let (mut sender, connection) = handshake_result.map_err(io::Error::other)?;
@@ -114,10 +127,15 @@ impl Webhooks {
             }
             let (body, _permits) = self.read_body(answer.into_body()).await?;
             let bytes = body.len();
-            let parse = move || serde_json::from_slice(&body);
+            let parse = move || {
+                if is_limited {
+                    let document = document::from_json(&body).map_err(io::Error::other)?;
+                    return Ok(document.value);
+                }
+                serde_json::from_slice::<Value>(&body).map_err(io::Error::other)
+            };
             let parsed = self.workers.run(bytes, parse).await;
-            let parsed = parsed.map_err(io::Error::other)?;
-            parsed.map_err(io::Error::other)
+            parsed.map_err(io::Error::other)?
         };
         tokio::select! {
             biased;

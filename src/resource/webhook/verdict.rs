@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::Hook;
 use crate::resource::outside::{Answer, decode_base64};
 use crate::resource::request::Status;
+use crate::resource::schema::document;
 use crate::resource::schema::json::non_empty_str;
 
 /// What a webhook has decided.
@@ -73,11 +74,10 @@ impl Verdict {
                 return Err("response.patchType must be JSONPatch".to_owned());
             }
             Some(_) => {
-                let patch = serde_json::from_slice(&decode_base64(&response["patch"]));
-                Some(
-                    patch
-                        .map_err(|error| format!("response.patch is not a JSON patch: {error}"))?,
-                )
+                let patch = document::from_json(&decode_base64(&response["patch"]));
+                let patch = patch
+                    .map_err(|error| format!("response.patch is not a JSON patch: {error}"))?;
+                Some(patch.value)
             }
         };
         Ok(Self::Allowed {
