@@ -27,14 +27,47 @@ use crate::store::{Compare, Operation, Revision, Transaction, View};
 /// The maximum number of pods that are checked against a namespace's new PodSecurity level, as in Kubernetes.
 const PODS_CHECKED_MAX: usize = 3_000;
 
+/// How many bytes of stored objects one write may decode for quotas that the controller has not counted yet. A write
+/// that needs more is refused until the controller has counted. Kubernetes refuses all such writes.
+const COUNTED_BYTES_MAX: usize = 256 << 10;
+/// Counting an object without decoding it costs as much as decoding this many bytes.
+const UNDECODED_BYTES: usize = 32;
+/// The maximum of a pod's number of containers times the size of its namespace's LimitRanges, in bytes. Each container
+/// gets each default and is compared with each limit. A usual LimitRange has less than 2 KB.
+const CONTAINER_RANGE_BYTES_MAX: usize = 2 << 20;
+
 /// Applies the defaults of the namespace's LimitRanges to the containers of a new pod.
 pub(super) fn set_defaults(ctx: &Context<'_>, object: &mut Value) -> Result<(), Status> {
     if ctx.kind.built_in_kind() == "Pod" {
-        for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
+        for (_, range) in limit_ranges(ctx, object)? {
             limit_range::set_defaults(&range, object);
         }
     }
     Ok(())
+}
+
+/// The namespace's LimitRanges. Fails if applying them to all containers of `object` would be too much work.
+fn limit_ranges(
+    ctx: &Context<'_>,
+    object: &Value,
+) -> Result<Vec<(StoredQuota, LimitRange)>, Status> {
+    let ranges = all_in_namespace::<LimitRange>(ctx, "limitranges")?;
+    let bytes: usize = ranges.iter().map(|(stored, _)| stored.value.len()).sum();
+    let containers = container_count(object);
+    if bytes * containers > CONTAINER_RANGE_BYTES_MAX {
+        let why = format!(
+            "spec.containers: {containers} containers are too many for the {bytes} bytes of LimitRanges in this \
+             namespace; the product may be at most {CONTAINER_RANGE_BYTES_MAX}"
+        );
+        return Err(forbidden(ctx, object, &why));
+    }
+    Ok(ranges)
+}
+
+/// The number of containers and init containers of a pod, which need not be valid.
+pub(super) fn container_count(pod: &Value) -> usize {
+    let count = |list: &str| pod["spec"][list].as_array().map_or(0, Vec::len);
+    count("containers") + count("initContainers")
 }
 
 /// Refuses a pod or a PersistentVolumeClaim that violates one of the namespace's LimitRanges.
@@ -44,7 +77,7 @@ fn check_limits(ctx: &Context<'_>, object: &Value) -> Result<(), Status> {
         "PersistentVolumeClaim" => claim_violations,
         _ => return Ok(()),
     };
-    for (_, range) in all_in_namespace::<LimitRange>(ctx, "limitranges")? {
+    for (_, range) in limit_ranges(ctx, object)? {
         let violations = check(&range, object)?;
         let why = match violations.as_slice() {
             [] => continue,
@@ -94,10 +127,9 @@ fn check_pod_security_labels(
     }
     let pods = format!("pods/{name}/");
     let pods = ctx.view.range(&pods).take(PODS_CHECKED_MAX);
-    let pods: Vec<Value> = pods
-        .filter_map(|(_, record)| serde_json::from_slice(&record.value).ok())
-        .collect();
-    Ok(existing_pod_warnings(name, new, pods.iter()))
+    // Only one pod is decoded at a time, because all of them together may take gigabytes.
+    let pods = pods.filter_map(|(_, record)| serde_json::from_slice::<Value>(&record.value).ok());
+    Ok(existing_pod_warnings(name, new, pods))
 }
 
 /// Rejects a pod that violates its namespace's PodSecurity level, and warns about a workload whose pods would be
@@ -247,7 +279,7 @@ fn charge(
         }
     }
     requested.retain(|_, amount| *amount != Quantity::default());
-    let mut quota_updates = Vec::new();
+    let (mut quota_updates, mut counted_bytes) = (Vec::new(), 0);
     for (stored, quota) in quotas {
         let hard = quota::hard(&quota);
         let is_counted = |name: &String| quota::counts_for(&prefix, name);
@@ -269,7 +301,7 @@ fn charge(
         if requested.is_empty() {
             continue;
         }
-        let mut used = current_usage(ctx, &quota, &hard, now)?;
+        let mut used = current_usage(ctx, &quota, &hard, now, &mut counted_bytes)?;
         if let Some(why) = quota::exceeded_error(name, &requested, &used, &hard) {
             return Err(forbidden(ctx, object, &why));
         }
@@ -316,12 +348,13 @@ impl StoredQuota {
 }
 
 /// The current usage of each resource that a quota limits. If the quota's status has no value for a resource yet, this
-/// function adds up the usage of the stored objects.
+/// function adds up the usage of the stored objects, and adds that work to `counted_bytes`.
 fn current_usage(
     ctx: &Context<'_>,
     quota: &ResourceQuota,
     hard: &Amounts,
     now: Timestamp,
+    counted_bytes: &mut usize,
 ) -> Result<Amounts, Status> {
     let known = quota
         .status
@@ -351,6 +384,15 @@ fn current_usage(
         }
         for (_, record) in ctx.view.range(&kind.key_prefix(ctx.namespace())) {
             let object = decode(&prefix, &record.value)?;
+            *counted_bytes += match object {
+                Decoded::Other => UNDECODED_BYTES,
+                _ => record.value.len(),
+            };
+            if *counted_bytes > COUNTED_BYTES_MAX {
+                let name = quota.metadata.name.as_deref().unwrap_or_default();
+                let why = format!("status unknown for quota: {name}; try again");
+                return Err(Status::too_many_requests(why, 1));
+            }
             if !quota::is_in_scope(quota, object.get()) {
                 continue;
             }

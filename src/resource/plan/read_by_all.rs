@@ -2,14 +2,15 @@
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
 //! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
-//! against all pods. Each write of a Service reads all ServiceCIDRs.
+//! against all pods. Each write of a Service reads all ServiceCIDRs. A new pod, claim or Ingress reads all its classes
+//! to find the default.
 
 use serde_json::Value;
 
 use super::Context;
 use crate::resource::custom;
 use crate::resource::validate::Causes;
-use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
+use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP, expressions};
 
 /// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
 /// two thousand.
@@ -31,6 +32,10 @@ const QUOTAS_MAX: usize = 100;
 /// The maximum total size of a namespace's ResourceQuotas, and also of its LimitRanges, in bytes. Writing an object
 /// rewrites every quota that counts the object.
 const QUOTAS_BYTES_MAX: usize = 128 << 10;
+/// The maximum number of PriorityClasses, and also of StorageClasses and of IngressClasses. Clusters have a few dozen.
+const CLASSES_MAX: usize = 1_000;
+/// The maximum total size of the classes of one kind, in bytes. Reading them takes up to 30 ms.
+const CLASSES_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of NetworkPolicies in a namespace.
 const NETWORK_POLICIES_MAX: usize = 2_000;
 /// The maximum total size of a namespace's NetworkPolicies, in bytes. Each node keeps the policies decoded, which takes
@@ -62,6 +67,7 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
         }
         "ClusterTrustBundle" | "RuntimeClass" => Some((NODE_OBJECTS_MAX, NODE_OBJECTS_BYTES_MAX)),
+        "IngressClass" | "PriorityClass" | "StorageClass" => Some((CLASSES_MAX, CLASSES_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
@@ -118,4 +124,31 @@ fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, cau
         );
         causes.forbidden("spec.versions", &why);
     }
+}
+
+/// Whether the expressions of a webhook configuration or a policy fit into the memory limit of their kind. If not, adds
+/// an error. This check runs before validation, because validation parses all expressions.
+pub(super) fn check_expressions(
+    ctx: &Context<'_>,
+    object: &Value,
+    before: Option<&Value>,
+    causes: &mut Causes,
+) -> bool {
+    if ctx.kind.group != GROUP {
+        return true;
+    }
+    let (new_bytes, old_bytes) = (
+        expressions::bytes(object),
+        before.map_or(0, expressions::bytes),
+    );
+    let total_bytes = expressions::stored_bytes(ctx.view, &ctx.kind.key_prefix(None));
+    let (plural, bytes_max) = (ctx.kind.plural, expressions::BYTES_MAX);
+    let fits = new_bytes <= old_bytes || total_bytes + new_bytes <= bytes_max + old_bytes;
+    if !fits {
+        let why = format!(
+            "the parsed expressions of all {plural} together may take at most {bytes_max} bytes of memory"
+        );
+        causes.forbidden("metadata.name", &why);
+    }
+    fits
 }

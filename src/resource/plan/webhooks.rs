@@ -5,6 +5,7 @@
 //! (`actors/leader/controllers/writing.rs`). They do not see Kagero's internal writes, such as the status of pods and
 //! nodes. Otherwise a webhook that hangs could block the status updates of all pods.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -13,16 +14,19 @@ use serde_json::{Value, json};
 use super::change::Change;
 use super::{Context, conversion, policies};
 use crate::resource::kinds::registry::{AnyKind, Row};
+use crate::resource::limits::shorten_message;
 use crate::resource::outside::Question;
 use crate::resource::patch;
 use crate::resource::request::{OWN_USERS, PatchType, Request, Status, Verb};
-use crate::resource::schema::json::non_empty_str;
+use crate::resource::schema::json::{memory_bytes, non_empty_str};
 use crate::resource::webhook::matching::Target;
 use crate::resource::webhook::{GROUP, Hook, HookKind, Verdict, all, conditions, policy};
 use crate::store::View;
 
 /// The error message for a write that was planned without the webhook responses that it needs.
 const NOT_CALLED_YET: &str = "an admission webhook must be asked about this first; try again";
+/// The maximum number of warnings that policies and webhooks add to one request. A response carries no more than this.
+const WARNINGS_MAX: usize = 32;
 /// The user names of Kubernetes' own controllers start with this prefix. Admission policies often exempt these users.
 const CONTROLLER_USER_PREFIX: &str = "system:serviceaccount:kube-system:";
 const CONTROLLER_GROUPS: [&str; 3] = [
@@ -30,6 +34,22 @@ const CONTROLLER_GROUPS: [&str; 3] = [
     "system:serviceaccounts:kube-system",
     "system:authenticated",
 ];
+
+/// The maximum memory of all copies that one plan makes for webhooks, in bytes. Each webhook gets its own copy of each
+/// object. Making this many copies takes a few seconds.
+const COPIED_BYTES_MAX: usize = 1 << 30;
+/// If the questions of a plan take this much memory, in bytes, the other webhooks are called after these have answered.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+/// The estimated memory of a question without its objects and its CA bundle, in bytes.
+const QUESTION_BYTES: usize = 8 << 10;
+
+/// Counts the memory of the copies that one plan makes for webhooks, in bytes.
+#[derive(Default)]
+pub(super) struct Copies {
+    total: Cell<usize>,
+    /// The copies in questions that have no answer yet.
+    pending: Cell<usize>,
+}
 
 impl Status {
     /// 429: the write needs webhook responses that it does not have yet. Nothing was written.
@@ -43,8 +63,8 @@ impl Status {
     }
 }
 
-/// Whether a request may need webhook calls. The webhooks' label selectors are not checked here, so the request may
-/// need no call in the end.
+/// Whether a request may need webhook calls. The webhooks' label selectors and the object's name are not checked
+/// here, so the request may need no call in the end.
 pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
     let resource = &request.resource;
     let kind = AnyKind::find(view, &resource.group, &resource.version, &resource.plural);
@@ -65,7 +85,7 @@ pub fn may_need_webhooks(view: &View, request: &Request) -> bool {
             operation,
             kind: &row,
             subresource: request.subresource.as_deref().unwrap_or_default(),
-            name: request.name.as_deref().unwrap_or_default(),
+            name: None,
         };
         let mut hooks = hooks.iter().flatten();
         hooks.any(|hook| hook.matching.version(&target).is_some())
@@ -83,7 +103,7 @@ pub(super) fn needs_cel_evaluation(view: &View, request: &Request, kind: &Row<'_
         operation,
         kind,
         subresource: request.subresource.as_deref().unwrap_or_default(),
-        name: request.name.as_deref().unwrap_or_default(),
+        name: None,
     };
     let mutating_flags = [true, false].into_iter();
     let mut combinations =
@@ -243,6 +263,14 @@ impl Context<'_> {
         !self.request.is_internal() || self.request.options.heard.is_some()
     }
 
+    /// Adds a warning for the client, unless the request has enough warnings.
+    pub(super) fn warn(&self, text: String) {
+        let mut warnings = self.warnings.borrow_mut();
+        if warnings.len() < WARNINGS_MAX {
+            warnings.push(shorten_message(text));
+        }
+    }
+
     /// The subresource that webhook rules are matched against. Internal writes to a CustomResourceDefinition count as
     /// writes to `status`, as in Kubernetes. So a webhook for CustomResourceDefinitions cannot stop Kagero from
     /// removing their finalizer.
@@ -259,7 +287,7 @@ impl Context<'_> {
             operation: change.operation,
             kind: self.kind,
             subresource: self.subresource(),
-            name: change.name,
+            name: Some(change.name),
         }
     }
 
@@ -282,6 +310,10 @@ impl Context<'_> {
             && hook.matching.selects_object([change.object, change.before]);
         if !is_selected {
             return Ok(CallState::NotMatched);
+        }
+        let bytes = self.count_copy(hook, change)?;
+        if self.copies.pending.get() >= PENDING_BYTES_MAX {
+            return Ok(CallState::Pending);
         }
         let version = if self.kind.rules.custom.is_some() {
             version
@@ -309,7 +341,28 @@ impl Context<'_> {
         }
         admission_request["object"] = object;
         admission_request["oldObject"] = before;
-        Ok(self.lookup_response(hook, admission_request, version))
+        let state = self.lookup_response(hook, admission_request, version);
+        if matches!(state, CallState::Pending) {
+            self.copies.pending.set(self.copies.pending.get() + bytes);
+        }
+        Ok(state)
+    }
+
+    /// Counts the copy of a change for one webhook, and returns its memory in bytes.
+    fn count_copy(&self, hook: &Hook, change: Change<'_>) -> Result<usize, Status> {
+        let objects = memory_bytes(change.object) + memory_bytes(change.before);
+        let bytes =
+            QUESTION_BYTES + objects + hook.server.ca_bundle.len() + hook.server.url().len();
+        let total = self.copies.total.get() + bytes;
+        self.copies.total.set(total);
+        if total > COPIED_BYTES_MAX {
+            self.questions.borrow_mut().clear();
+            return Err(Status::too_large(format!(
+                "the copies of this request's objects for all admission webhooks would take more than \
+                 {COPIED_BYTES_MAX} bytes; use fewer webhooks, or write fewer or smaller objects"
+            )));
+        }
+        Ok(bytes)
     }
 
     /// Returns the webhook's response if it has already arrived. Otherwise records in `self.questions` that the webhook
@@ -336,7 +389,9 @@ impl Context<'_> {
             }
             let verdict = Verdict::read(hook, &uid, &answer);
             if let Verdict::Allowed { warnings, .. } = &verdict {
-                self.warnings.borrow_mut().extend(warnings.iter().cloned());
+                for warning in warnings {
+                    self.warn(warning.clone());
+                }
             }
             return CallState::Responded(verdict, version.to_owned());
         }
