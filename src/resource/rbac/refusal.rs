@@ -62,7 +62,8 @@ impl Policy {
     }
 
     /// A command with which an administrator can allow the access. The command binds the first of [`DEFAULT_ROLES`]
-    /// that allows the access. If none does, the command creates and binds a new role for just this access.
+    /// that allows the access. If none does, or the access is to Secrets, the command creates and binds a new role for
+    /// just this access.
     fn fix_command(&self, user: &User, access: &Access<'_>) -> String {
         let namespace = access.namespace();
         let subject = subject(&user.name);
@@ -79,7 +80,16 @@ impl Policy {
         // A user who may impersonate any name may also impersonate an administrator. So propose only the requested
         // name.
         let is_impersonation = access.verb == "impersonate";
-        if let Some(role) = default_role.filter(|_| !is_impersonation) {
+        // The first default role that may read Secrets is `edit`, which may also run pods and change most objects.
+        let is_secret = matches!(
+            access.target,
+            Target::Resource {
+                group: "",
+                resource: "secrets",
+                ..
+            }
+        );
+        if let Some(role) = default_role.filter(|_| !is_impersonation && !is_secret) {
             let name = quoted(&format!("{user_name}-{role}"));
             return match namespace {
                 "" => format!(
@@ -105,7 +115,8 @@ impl Policy {
             } => {
                 let target_name = qualified(resource, group, subresource);
                 let target_flag = format!("--resource={}", quoted(&target_name));
-                if is_impersonation {
+                // A rule with names never allows a create.
+                if is_impersonation || is_secret && !name.is_empty() && access.verb != "create" {
                     let flags = format!("{target_flag} --resource-name={}", quoted(name));
                     (flags, format!("{target_name}-{name}"))
                 } else {

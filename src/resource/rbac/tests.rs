@@ -322,3 +322,16 @@ fn users_cannot_grant_permissions_that_they_lack() {
             .is_err()
     );
 }
+
+#[test]
+fn the_proposed_role_for_secrets_allows_only_the_request() {
+    let policy = policy(&[("clusterroles /edit", role(json!(Rule::everything())))]);
+    let message = |access: Access<'_>| policy.refusal(&User::new("eve", &[]), &access).message;
+    let get = message(Access::to("get", "", "secrets", "shop").named("db"));
+    assert!(
+        get.contains("--verb=get --resource=secrets --resource-name=db &&"),
+        "{get}"
+    );
+    let list = message(Access::to("list", "", "secrets", "shop"));
+    assert!(list.contains("--verb=list --resource=secrets &&"), "{list}");
+}
