@@ -190,6 +190,18 @@ impl Rule {
         [resources, paths]
     }
 
+    /// The strings of all lists of the rule.
+    pub fn strings(&self) -> impl Iterator<Item = &String> {
+        let lists = [
+            &self.verbs,
+            &self.api_groups,
+            &self.resources,
+            &self.resource_names,
+            &self.urls,
+        ];
+        lists.into_iter().flatten()
+    }
+
     /// Whether the rule allows the access.
     pub fn allows(&self, access: &Access<'_>) -> bool {
         if !contains_or_wildcard(&self.verbs, access.verb) {

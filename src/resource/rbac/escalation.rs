@@ -4,11 +4,21 @@
 //! There are two exceptions. A user with the verb `escalate` on a role may write that role. A user with the verb `bind`
 //! on a role may bind that role.
 
+use std::cell::Cell;
+
 use super::{Access, Policy, Rule, User, path_matches};
 
 /// The maximum number of single permissions into which a role is split. For example, a rule with 100 verbs and 100
 /// resources is split into 10,000 permissions.
 const PERMISSIONS_MAX: usize = 20_000;
+/// A permission counts once more for each this many bytes of its rule's longest string, because each permission has
+/// its own copy of the strings.
+const PERMISSION_BYTES: usize = 256;
+/// The maximum number of steps for comparing a role with a user's rules. A step compares two short strings. This many
+/// steps take about 0.2 s.
+const STEPS_MAX: usize = 50_000_000;
+/// A string costs one more step for each this many bytes.
+const STEP_BYTES: usize = 16;
 /// The maximum number of missing permissions that an error message lists.
 const LISTED_MAX: usize = 10;
 
@@ -39,7 +49,11 @@ impl Policy {
             .grants(user, namespace)
             .map(|grant| grant.rule)
             .collect();
-        let is_held = |rule: &Rule| held.iter().any(|own| covers(own, rule));
+        let steps = Steps(Cell::new(STEPS_MAX));
+        let is_held = |rule: &Rule| {
+            let mut held = held.iter().take_while(|_| steps.spend(""));
+            held.any(|own| covers(own, rule, &steps))
+        };
         let (mut missing, mut permission_count) = (Vec::new(), 0_usize);
         for rule in wanted.iter().filter(|rule| !is_held(rule)) {
             permission_count = permission_count.saturating_add(count_permissions(rule));
@@ -47,6 +61,9 @@ impl Policy {
                 return Err(MissingPermissions::TooManyRules);
             }
             missing.extend(split(rule).filter(|rule| !is_held(rule)));
+        }
+        if steps.0.get() == 0 {
+            return Err(MissingPermissions::TooManyRules);
         }
         if missing.is_empty() {
             return Ok(());
@@ -108,38 +125,67 @@ fn rule_text(rule: &Rule) -> String {
     format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
 }
 
-/// Whether the rule `held` allows everything that the rule `wanted` allows.
-fn covers(held: &Rule, wanted: &Rule) -> bool {
+/// How many steps are left for comparing rules.
+struct Steps(Cell<usize>);
+
+impl Steps {
+    /// Counts the steps for reading a string. Returns false if no steps are left.
+    fn spend(&self, text: &str) -> bool {
+        let left = self.0.get().saturating_sub(1 + text.len() / STEP_BYTES);
+        self.0.set(left);
+        left > 0
+    }
+
+    /// Whether an item of the list matches. False if no steps are left.
+    fn any(&self, list: &[String], is_match: impl Fn(&str) -> bool) -> bool {
+        for item in list {
+            if !self.spend(item) {
+                return false;
+            }
+            if is_match(item) {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// Whether the rule `held` allows everything that the rule `wanted` allows. False if no steps are left.
+fn covers(held: &Rule, wanted: &Rule, steps: &Steps) -> bool {
+    let contains = |list: &[String], wanted: &str| steps.any(list, |item| item == wanted);
     let covers_list = |held: &[String], wanted: &[String]| {
-        held.iter().any(|item| item == "*") || wanted.iter().all(|item| held.contains(item))
+        contains(held, "*") || wanted.iter().all(|item| contains(held, item))
     };
     let covers_resource = |wanted: &String| {
-        let wildcard = wanted.split_once('/').map(|(_, part)| format!("*/{part}"));
-        held.resources.contains(wanted)
-            || wildcard.is_some_and(|wildcard| held.resources.contains(&wildcard))
+        let subresource = wanted.split_once('/').map(|(_, part)| part);
+        let is_match = |item: &str| {
+            item == wanted.as_str()
+                || subresource.is_some() && item.strip_prefix("*/") == subresource
+        };
+        steps.spend(wanted) && steps.any(&held.resources, is_match)
     };
-    let covers_resources = held.resources.iter().any(|item| item == "*")
-        || wanted.resources.iter().all(covers_resource);
     // In `resource_names`, `*` is an ordinary character and not a wildcard.
-    let covers_name = |wanted: &String| held.resource_names.contains(wanted);
-    let covers_names = held.resource_names.is_empty()
-        || !wanted.resource_names.is_empty() && wanted.resource_names.iter().all(covers_name);
-    let covers_path = |wanted: &String| held.urls.iter().any(|url| path_matches(url, wanted));
+    let covers_name = |wanted: &String| contains(&held.resource_names, wanted);
+    let covers_path = |wanted: &String| steps.any(&held.urls, |url| path_matches(url, wanted));
     covers_list(&held.verbs, &wanted.verbs)
         && covers_list(&held.api_groups, &wanted.api_groups)
-        && covers_resources
-        && covers_names
+        && (contains(&held.resources, "*") || wanted.resources.iter().all(covers_resource))
+        && (held.resource_names.is_empty()
+            || !wanted.resource_names.is_empty() && wanted.resource_names.iter().all(covers_name))
         && wanted.urls.iter().all(covers_path)
 }
 
-/// The number of rules that [`split`] returns.
+/// The number of rules that [`split`] returns. Rules with long strings count several times.
 fn count_permissions(rule: &Rule) -> usize {
     let choices = |list: &Vec<String>| list.len().max(1);
     let targets = choices(&rule.api_groups)
         .saturating_mul(choices(&rule.resources))
         .saturating_mul(choices(&rule.resource_names));
     let targets = targets.saturating_add(rule.urls.len());
-    targets.saturating_mul(choices(&rule.verbs))
+    let longest = rule.strings().map(String::len).max().unwrap_or(0);
+    targets
+        .saturating_mul(choices(&rule.verbs))
+        .saturating_mul(1 + longest / PERMISSION_BYTES)
 }
 
 /// Splits a rule into single permissions, each with one verb and one resource or path. They are checked separately,

@@ -335,3 +335,35 @@ fn the_proposed_role_for_secrets_allows_only_the_request() {
     let list = message(Access::to("list", "", "secrets", "shop"));
     assert!(list.contains("--verb=list --resource=secrets &&"), "{list}");
 }
+
+/// A rule with one verb, for a thousand resources whose names start with `prefix`.
+fn wide_rule(verb: &str, prefix: &str) -> Value {
+    let resources: Vec<String> = (0..1_000)
+        .map(|number| format!("{prefix}{number}"))
+        .collect();
+    json!({"verbs": [verb], "apiGroups": [""], "resources": resources})
+}
+
+#[test]
+fn a_role_that_is_expensive_to_compare_is_refused() {
+    let eve = json!([{"kind": "User", "name": "eve"}]);
+    let policy = policy(&[
+        (
+            "roles shop/own",
+            role(json!(vec![wide_rule("get", "a"); 45])),
+        ),
+        ("rolebindings shop/own", binding("Role", "own", eve)),
+    ]);
+    let check = |rules: Value| {
+        let rules: Vec<Rule> = serde_json::from_value(rules).unwrap();
+        policy.check_has_permissions(&User::new("eve", &[]), "shop", &rules)
+    };
+    assert_eq!(check(json!([wide_rule("get", "a")])), Ok(()));
+    let long_verb = json!([wide_rule(&"v".repeat(10_000), "a")]);
+    assert_eq!(check(long_verb), Err(MissingPermissions::TooManyRules));
+    let many_comparisons = json!([wide_rule("get", "b")]);
+    assert_eq!(
+        check(many_comparisons),
+        Err(MissingPermissions::TooManyRules)
+    );
+}
