@@ -388,6 +388,29 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
+    /// The sets of bindings that name a user or one of the user's groups. A review may repeat a group thousands of
+    /// times, so each group counts once.
+    fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BTreeSet<ObjectKey>> {
+        let mut seen = BTreeSet::new();
+        let groups = user.groups.iter().filter(move |group| seen.insert(*group));
+        let of_groups = groups.filter_map(move |group| self.groups.get(group));
+        self.users.get(&user.name).into_iter().chain(of_groups)
+    }
+
+    /// A user's ClusterRoleBindings, and the user's RoleBindings in one namespace. A key may be repeated.
+    fn bindings_of<'a>(
+        &'a self,
+        user: &'a User,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = &'a ObjectKey> {
+        let start = ObjectKey::new(namespace, "");
+        self.binding_sets(user).flat_map(move |keys| {
+            let cluster_wide = keys.iter().take_while(|key| key.namespace.is_empty());
+            let local = keys.range::<ObjectKey, _>(&start..);
+            cluster_wide.chain(local.take_while(move |key| key.namespace == namespace))
+        })
+    }
+
     /// The rules that apply to a user in a namespace. If `namespace` is "", returns the cluster-wide rules.
     ///
     /// The rules of a role are returned only once, even if a thousand bindings grant the role. Otherwise a user who may
@@ -397,17 +420,11 @@ impl Policy {
         user: &'a User,
         namespace: &'a str,
     ) -> impl Iterator<Item = Grant<'a>> {
-        let group_bindings = user
-            .groups
-            .iter()
-            .filter_map(|group| self.groups.get(group));
-        let bindings = self.users.get(&user.name).into_iter().chain(group_bindings);
-        let mut seen = BTreeSet::new();
-        bindings
-            .flatten()
-            .filter(move |key| key.namespace.is_empty() || key.namespace == namespace)
+        let (mut seen_bindings, mut seen_roles) = (BTreeSet::new(), BTreeSet::new());
+        self.bindings_of(user, namespace)
+            .filter(move |key| seen_bindings.insert(*key))
             .filter_map(|key| Some((key, &self.bindings.get(key)?.role)))
-            .filter(move |(_, role)| seen.insert(*role))
+            .filter(move |(_, role)| seen_roles.insert(*role))
             .flat_map(|(binding, role)| {
                 let rules = self.roles.get(role).into_iter().flatten();
                 rules.map(move |rule| Grant {

@@ -367,3 +367,9 @@ fn a_role_that_is_expensive_to_compare_is_refused() {
         Err(MissingPermissions::TooManyRules)
     );
 }
+
+#[test]
+fn a_repeated_group_is_looked_up_once() {
+    let user = User::new("bob", &["readers"; 100]);
+    assert_eq!(team_policy().bindings_of(&user, "shop").count(), 2);
+}
