@@ -244,10 +244,11 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
         let record = view.get(&key)?;
         Some(record.value.len())
     });
-    // Authorizing these requests reads all roles and bindings.
+    // Authorizing these requests reads the roles and bindings of the cluster and of the namespace.
     let may_create = request.name.is_some() && stored_bytes.is_none();
-    let reads_roles = !request.groups.is_empty()
-        && (may_create || resource.group == rbac::GROUP || resource.plural == "services");
+    let is_checked_by_planner = [rbac::GROUP, "certificates.k8s.io"].contains(&&*resource.group)
+        || resource.plural == "services";
+    let reads_roles = !request.groups.is_empty() && (may_create || is_checked_by_planner);
     if is_long || reads_roles {
         return COLLECTION_WORK_BYTES;
     }

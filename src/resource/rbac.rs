@@ -310,20 +310,32 @@ pub struct Grant<'a> {
 impl Policy {
     /// Builds the policy from all roles and bindings in a view of the store.
     pub fn of(view: &View) -> Self {
-        let mut policy = Self::default();
-        for kind in [
-            "clusterrolebindings",
-            "clusterroles",
-            "rolebindings",
-            "roles",
-        ] {
-            let prefix = format!("{kind}.{GROUP}/");
-            for (key, record) in view.range(&prefix) {
-                policy.update(key, Some(&record.value));
-            }
-        }
+        let mut policy = Self::in_namespace(view, "");
+        policy.load(view, ["rolebindings", "roles"], "");
         policy.update(REVOKED, view.get(REVOKED).map(|record| &*record.value));
         policy
+    }
+
+    /// Builds a policy that can only check accesses in one namespace, and cluster-wide accesses. It has no revocations.
+    pub fn in_namespace(view: &View, namespace: &str) -> Self {
+        let mut policy = Self::default();
+        policy.load(view, ["clusterrolebindings", "clusterroles"], "");
+        policy.add_namespace(view, namespace);
+        policy
+    }
+
+    fn add_namespace(&mut self, view: &View, namespace: &str) {
+        self.load(view, ["rolebindings", "roles"], &format!("{namespace}/"));
+    }
+
+    /// Reads the objects of these kinds whose `<namespace>/<name>` begins with `start`.
+    fn load(&mut self, view: &View, kinds: [&str; 2], start: &str) {
+        for kind in kinds {
+            let prefix = format!("{kind}.{GROUP}/{start}");
+            for (key, record) in view.range(&prefix) {
+                self.update(key, Some(&record.value));
+            }
+        }
     }
 
     /// Updates the policy after the object with this store key has changed. `value` is `None` if the object was

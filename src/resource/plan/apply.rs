@@ -56,7 +56,7 @@ fn check_create_permission(ctx: &Context<'_>, name: &str) -> Result<(), Status> 
     };
     let namespace = ctx.namespace().unwrap_or_default();
     let access = Access::to("create", ctx.kind.group, ctx.kind.plural, namespace).named(name);
-    let policy = Policy::of(ctx.view);
+    let policy = Policy::in_namespace(ctx.view, namespace);
     if policy.allows(&user, &access) {
         return Ok(());
     }

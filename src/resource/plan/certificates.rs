@@ -126,7 +126,7 @@ pub(super) fn check_signer_permission(
     let Some(user) = ctx.limited_user() else {
         return Ok(());
     };
-    let policy = Policy::of(ctx.view);
+    let policy = Policy::in_namespace(ctx.view, "");
     let domain = signer.split('/').next().unwrap_or_default();
     let wildcard = format!("{domain}/*");
     let access = |name| Access::to(verb, GROUP, "signers", "").named(name);

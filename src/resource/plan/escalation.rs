@@ -31,8 +31,8 @@ pub(super) fn check(
     if stored.is_some_and(|stored| is_garbage_collection_change(object, stored)) {
         return Ok(());
     }
-    let policy = Policy::of(ctx.view);
     let namespace = ctx.namespace().unwrap_or_default();
+    let policy = Policy::in_namespace(ctx.view, namespace);
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
     let role = if object["roleRef"].is_object() {
         deserialize_field(&object["roleRef"])?
@@ -111,7 +111,7 @@ fn check_external_ips(
 fn may_divert_traffic(ctx: &Context<'_>, user: &User) -> bool {
     let namespace = ctx.namespace().unwrap_or_default();
     let access = Access::to("update", "", "services/status", namespace);
-    Policy::of(ctx.view).allows(user, &access)
+    Policy::in_namespace(ctx.view, namespace).allows(user, &access)
 }
 
 /// A port's number and protocol.

@@ -1,11 +1,13 @@
 //! Limits the number and size of objects that are read while handling other requests.
 //!
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
-//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
+//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods. A permission
+//! check may read all ClusterRoles and their bindings, and all Roles and RoleBindings of one namespace.
 
 use serde_json::Value;
 
 use super::Context;
+use crate::resource::rbac;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
 
@@ -31,6 +33,12 @@ const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
 /// The maximum total size of the FlowSchemas, and also of the priority levels, in bytes. After each change, all these
 /// objects are read again on Raft's thread.
 const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
+/// The maximum total size of the ClusterRoles, and also of the ClusterRoleBindings, in bytes. About ten thousand typical
+/// objects fit. Decoded rules take up to ten times this size in memory.
+const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
+/// The maximum total size of a namespace's Roles, and also of its RoleBindings, in bytes. About three thousand typical
+/// objects fit.
+const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
@@ -39,6 +47,12 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
         "FlowSchema" | "PriorityLevelConfiguration" => {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
+        }
+        "ClusterRole" | "ClusterRoleBinding" if ctx.kind.group == rbac::GROUP => {
+            Some((usize::MAX, CLUSTER_RBAC_BYTES_MAX))
+        }
+        "Role" | "RoleBinding" if ctx.kind.group == rbac::GROUP => {
+            Some((usize::MAX, NAMESPACE_RBAC_BYTES_MAX))
         }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),

@@ -1,6 +1,7 @@
 //! [`Authorizer`] lets admission rules check the permissions of a request's sender, or of another user.
 
-use std::cell::OnceCell;
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 
 use super::{Access, MASTERS, Policy, User};
 use crate::store::View;
@@ -11,7 +12,9 @@ use crate::store::View;
 pub struct Authorizer<'a> {
     view: &'a View,
     sender: User,
-    policy: OnceCell<Policy>,
+    policy: RefCell<Option<Policy>>,
+    /// The namespaces whose Roles and RoleBindings are in `policy`.
+    namespaces: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Authorizer<'a> {
@@ -20,7 +23,8 @@ impl<'a> Authorizer<'a> {
         Self {
             view,
             sender,
-            policy: OnceCell::new(),
+            policy: RefCell::default(),
+            namespaces: RefCell::default(),
         }
     }
 
@@ -34,7 +38,12 @@ impl<'a> Authorizer<'a> {
         if user.is_master() {
             return Some(format!("members of {MASTERS} may do everything"));
         }
-        let policy = self.policy.get_or_init(|| Policy::of(self.view));
+        let mut policy = self.policy.borrow_mut();
+        let policy = policy.get_or_insert_with(|| Policy::in_namespace(self.view, ""));
+        let namespace = access.namespace();
+        if self.namespaces.borrow_mut().insert(namespace.to_owned()) {
+            policy.add_namespace(self.view, namespace);
+        }
         policy.grant(user, access).map(|grant| grant.reason())
     }
 }

@@ -227,3 +227,15 @@ fn the_total_size_of_network_policies_in_a_namespace_is_limited() {
     let refused = refused.unwrap();
     assert!(refused.message.contains("may have at most"), "{refused}");
 }
+
+#[test]
+fn the_total_size_of_roles_is_limited() {
+    let rules =
+        json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["pods"]}]);
+    let role = |n: usize| json!({"metadata": {"name": format!("r{n}")}, "rules": rules});
+    for (plural, expected) in [("roles", 2), ("clusterroles", 8)] {
+        let mut cluster = Cluster::new();
+        let first_refused = (0..10).find(|n| cluster.send(&post(plural, role(*n))).is_err());
+        assert_eq!(first_refused, Some(expected), "{plural}");
+    }
+}
