@@ -13,6 +13,7 @@ use super::budget::CompleteBody;
 use super::call::Call;
 use super::{accept, body, tokens};
 use crate::resource::Status;
+use crate::resource::limits::VALUES_MAX;
 use crate::resource::rbac::{Access, MASTERS, Policy, Rule, Target, User};
 
 /// Answers the POST of a review. The response is the posted object, with the result in its `status`.
@@ -28,21 +29,24 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
     review["kind"] = kind.kind.into();
     review["metadata"]["creationTimestamp"] = Value::Null;
     let user = &call.identity.user;
-    let policy = call.context.policy().await?;
+    // A policy that is held across an `await` would be copied as a whole if a role changes meanwhile.
+    let context = &call.context;
     let spec = &review["spec"];
     review["status"] = match kind.kind {
         "SelfSubjectReview" => json!({"userInfo": tokens::user_info(user)}),
-        "TokenReview" => tokens::review(&call.context, spec).await?,
+        "TokenReview" => tokens::review(context, spec).await?,
         "SelfSubjectRulesReview" => {
             let namespace = spec["namespace"].as_str().unwrap_or_default();
             if namespace.is_empty() {
                 return Err(Status::bad_request("no namespace on request"));
             }
+            let policy = context.policy().await?;
             rules(&policy, user, namespace)
         }
         "SelfSubjectAccessReview" => {
             let spec: SelfSubjectAccessReviewSpec = parse_spec(spec)?;
             let non_resource = spec.non_resource_attributes.as_ref();
+            let policy = context.policy().await?;
             review_access(
                 &policy,
                 user,
@@ -50,7 +54,10 @@ pub(super) async fn review(call: &Call, body: &CompleteBody) -> Result<HttpRespo
                 non_resource,
             )?
         }
-        _ => review_subject_access(&policy, spec, call.path.namespace.as_deref())?,
+        _ => {
+            let policy = context.policy().await?;
+            review_subject_access(&policy, spec, call.path.namespace.as_deref())?
+        }
     };
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
@@ -135,7 +142,8 @@ fn review_access(
     })
 }
 
-/// All rules that apply to a user in a namespace.
+/// The rules that apply to a user in a namespace. The answer is marked `incomplete` if the rules have more than
+/// [`VALUES_MAX`] strings, because it is built on the thread that Raft uses.
 fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
     let everything = Rule::everything();
     let mut rules: Vec<&Rule> = if user.is_master() {
@@ -144,10 +152,41 @@ fn rules(policy: &Policy, user: &User, namespace: &str) -> Value {
         let grants = policy.grants(user, namespace);
         grants.map(|grant| grant.rule).collect()
     };
+    let (count, mut strings) = (rules.len(), 0);
+    rules.retain(|rule| {
+        strings += rule.strings().count();
+        strings <= VALUES_MAX
+    });
+    let is_incomplete = rules.len() < count;
     // Several bindings may grant the same rule.
     rules.sort();
     rules.dedup();
     let (non_resource_rules, resource_rules): (Vec<&Rule>, Vec<&Rule>) =
         rules.into_iter().partition(|rule| !rule.urls.is_empty());
-    json!({"resourceRules": resource_rules, "nonResourceRules": non_resource_rules, "incomplete": false})
+    json!({"resourceRules": resource_rules, "nonResourceRules": non_resource_rules, "incomplete": is_incomplete})
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resource::rbac::GROUP;
+
+    #[test]
+    fn a_review_of_too_many_rules_is_incomplete() {
+        let rule = json!({"verbs": vec!["get"; 1_000], "apiGroups": [""], "resources": ["pods"]});
+        let subjects = json!([{"kind": "User", "name": "eve"}]);
+        let binding = json!({"roleRef": {"kind": "Role", "name": "a"}, "subjects": subjects});
+        let mut policy = Policy::default();
+        let binding = binding.to_string();
+        policy.update(
+            &format!("rolebindings.{GROUP}/shop/a"),
+            Some(binding.as_bytes()),
+        );
+        for (count, is_incomplete) in [(49, false), (50, true)] {
+            let role = json!({"rules": vec![rule.clone(); count]}).to_string();
+            policy.update(&format!("roles.{GROUP}/shop/a"), Some(role.as_bytes()));
+            let status = rules(&policy, &User::new("eve", &[]), "shop");
+            assert_eq!(status["incomplete"], is_incomplete);
+        }
+    }
 }
