@@ -9,7 +9,7 @@ mod common;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding};
+use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, PolicyRule};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use rand::RngCore;
 use serde_json::{Value, json};
@@ -25,6 +25,10 @@ const WRITER: Writer = Writer {
     user: "system:kagero:role-controller",
 };
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
+/// The maximum size of the rules of one aggregated ClusterRole, in bytes of memory. Such rules fit into one object.
+const AGGREGATED_BYTES_MAX: usize = 1 << 20;
+/// The same for all aggregated ClusterRoles together. Thousands of small roles may aggregate one large role.
+const ALL_AGGREGATED_BYTES_MAX: usize = 8 << 20;
 
 /// The controller of the default roles and bindings. A key is the name of a ClusterRole, of a ClusterRoleBinding or of
 /// both.
@@ -75,14 +79,14 @@ impl Controller for Roles {
                 outcome.write(WRITER.create(resource, "", default_role.object()));
             }
             (Some(role), default_role) if role.metadata.deletion_timestamp.is_none() => {
-                let mut is_complete = true;
-                let rules = if role.aggregation_rule.is_some() {
-                    let rules = aggregated_rules(cache, key, role);
-                    is_complete = rules.len() <= ITEMS_MAX;
-                    rules.into_iter().take(ITEMS_MAX).collect()
+                let (rules, is_complete) = if role.aggregation_rule.is_some() {
+                    aggregated_rules(cache, key, role)
                 } else {
                     let default_role = default_role.filter(|_| is_auto_updated(&role.metadata));
-                    with_missing_rules(rules(role), default_role.map(common::Role::rules))
+                    (
+                        with_missing_rules(rules(role), default_role.map(common::Role::rules)),
+                        true,
+                    )
                 };
                 if rules != self::rules(role) {
                     let version = &role.metadata.resource_version;
@@ -120,14 +124,44 @@ fn is_auto_updated(meta: &ObjectMeta) -> bool {
 
 /// The rules of a role, as `resource/rbac.rs` reads them.
 fn rules(role: &ClusterRole) -> Vec<Rule> {
-    let convert = |stored: &k8s_openapi::api::rbac::v1::PolicyRule| Rule {
-        verbs: stored.verbs.clone(),
-        api_groups: stored.api_groups.clone().unwrap_or_default(),
-        resources: stored.resources.clone().unwrap_or_default(),
-        resource_names: stored.resource_names.clone().unwrap_or_default(),
-        urls: stored.non_resource_urls.clone().unwrap_or_default(),
-    };
     role.rules.iter().flatten().map(convert).collect()
+}
+
+fn convert(stored: &PolicyRule) -> Rule {
+    let [verbs, api_groups, resources, resource_names, urls] =
+        lists(stored).map(<[String]>::to_vec);
+    Rule {
+        verbs,
+        api_groups,
+        resources,
+        resource_names,
+        urls,
+    }
+}
+
+fn lists(rule: &PolicyRule) -> [&[String]; 5] {
+    [
+        rule.verbs.as_slice(),
+        rule.api_groups.as_deref().unwrap_or_default(),
+        rule.resources.as_deref().unwrap_or_default(),
+        rule.resource_names.as_deref().unwrap_or_default(),
+        rule.non_resource_urls.as_deref().unwrap_or_default(),
+    ]
+}
+
+/// The memory that the strings of a rule take.
+fn rule_bytes(rule: &PolicyRule) -> usize {
+    let strings = lists(rule).into_iter().flatten();
+    strings.map(|text| size_of::<String>() + text.len()).sum()
+}
+
+/// How large the rules of an aggregated role may become. Other roles never force the role to shrink.
+fn aggregated_bytes_max(cache: &Cache, role: &ClusterRole) -> usize {
+    let bytes = |role: &ClusterRole| role.rules.iter().flatten().map(rule_bytes).sum::<usize>();
+    let all = cache.list::<ClusterRole>();
+    let aggregated = all.filter(|(_, other)| other.aggregation_rule.is_some());
+    let used: usize = aggregated.map(|(_, other)| bytes(other)).sum();
+    AGGREGATED_BYTES_MAX.min(bytes(role) + ALL_AGGREGATED_BYTES_MAX.saturating_sub(used))
 }
 
 /// Returns `rules`, followed by each rule of `required` that `rules` does not contain yet.
@@ -148,7 +182,8 @@ fn too_many_rules_event(role: &ClusterRole, now: Timestamp, entropy: &mut dyn Rn
         meta: &role.metadata,
     };
     let message = format!(
-        "the aggregationRule chooses more than {ITEMS_MAX} rules, the most that a ClusterRole may have; only the first {ITEMS_MAX} are kept"
+        "the aggregationRule chooses too many rules, so only the first are kept: the limits are {ITEMS_MAX} rules, \
+         {AGGREGATED_BYTES_MAX} bytes, and {ALL_AGGREGATED_BYTES_MAX} bytes for all aggregated ClusterRoles"
     );
     event(
         source,
@@ -160,31 +195,32 @@ fn too_many_rules_event(role: &ClusterRole, now: Timestamp, entropy: &mut dyn Rn
     )
 }
 
-/// The rules of all ClusterRoles that the role's selectors match, ordered by role name. At most [`ITEMS_MAX`] + 1 rules
-/// are returned, because thousands of roles that aggregate each other would otherwise use up the memory.
-fn aggregated_rules(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> Vec<Rule> {
+/// The rules of all ClusterRoles that the role's selectors match, ordered by selector and role name. The second result
+/// is false if some rules were left out because of a limit.
+fn aggregated_rules(cache: &Cache, key: &ObjectKey, role: &ClusterRole) -> (Vec<Rule>, bool) {
     let selectors = role.aggregation_rule.as_ref();
     let selectors = selectors.and_then(|rule| rule.cluster_role_selectors.as_ref());
-    let (mut collected, mut seen) = (Vec::new(), BTreeSet::new());
+    let (mut collected, mut seen_rules) = (Vec::new(), BTreeSet::new());
+    let mut seen_roles = BTreeSet::from([key]);
+    let (mut bytes, bytes_max) = (0, aggregated_bytes_max(cache, role));
     for selector in selectors.into_iter().flatten() {
-        for (_, other) in cache
-            .list::<ClusterRole>()
-            .filter(|(other, _)| *other != key)
-        {
-            if !selects(selector, other.metadata.labels.as_ref()) {
+        for (other_key, other) in cache.list::<ClusterRole>() {
+            if !selects(selector, other.metadata.labels.as_ref()) || !seen_roles.insert(other_key) {
                 continue;
             }
-            for rule in rules(other) {
-                if collected.len() > ITEMS_MAX {
-                    return collected;
+            for rule in other.rules.iter().flatten() {
+                if !seen_rules.insert(lists(rule)) {
+                    continue;
                 }
-                if seen.insert(rule.clone()) {
-                    collected.push(rule);
+                bytes += rule_bytes(rule);
+                if collected.len() == ITEMS_MAX || bytes > bytes_max {
+                    return (collected, false);
                 }
+                collected.push(convert(rule));
             }
         }
     }
-    collected
+    (collected, true)
 }
 
 /// An RBAC object with the labels and annotations of the default objects.
@@ -323,5 +359,26 @@ mod tests {
         let matching = world.events.iter();
         let matching = matching.filter(|event| event.starts_with("TooManyRules "));
         assert_eq!(matching.count(), 1, "{:?}", world.events);
+    }
+
+    #[test]
+    fn the_total_size_of_aggregated_rules_is_limited() {
+        let mut world = World::new();
+        let kind = "clusterroles.rbac.authorization.k8s.io";
+        let labels = json!({"gathered": "yes"});
+        let rules =
+            json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["x"]}]);
+        let meta = json!({"name": "large", "labels": labels});
+        world.create(kind, json!({"metadata": meta, "rules": rules}));
+        let rule = json!({"clusterRoleSelectors": [{"matchLabels": labels}]});
+        let names: Vec<String> = (0..10).map(|number| format!("all{number}")).collect();
+        for name in &names {
+            world.create(
+                kind,
+                json!({"metadata": {"name": name}, "aggregationRule": rule}),
+            );
+        }
+        let keys = names.iter().map(|name| ObjectKey::new("", name));
+        assert_eq!(keys.filter(|key| world.reconcile(&Roles, key)).count(), 8);
     }
 }

@@ -7,9 +7,17 @@ use crate::resource::request::names;
 use crate::resource::schema::json::{items, non_empty_str};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
+/// The maximum size of an `aggregationRule`, in bytes of JSON. Its selectors are compared with all ClusterRoles after
+/// each change of a ClusterRole. A typical selector has 80 bytes.
+const AGGREGATION_BYTES_MAX: usize = 8 << 10;
 
 /// `rbac.authorization.k8s.io/v1 Role` and `ClusterRole`.
 pub(crate) fn role(object: &Value, causes: &mut Causes) {
+    let bytes = object["aggregationRule"].to_string().len();
+    if bytes > AGGREGATION_BYTES_MAX {
+        let detail = format!("must have at most {AGGREGATION_BYTES_MAX} bytes");
+        causes.invalid("aggregationRule", &json!(bytes), &detail);
+    }
     let is_namespaced = object["kind"] == "Role";
     let rules = object["rules"].as_array().into_iter().flatten();
     for (index, rule) in rules.enumerate() {
@@ -225,5 +233,12 @@ mod tests {
             &mut causes,
         );
         assert_eq!(causes.iter().next().unwrap().field, "roleRef");
+    }
+
+    #[test]
+    fn the_size_of_an_aggregation_rule_is_limited() {
+        let selectors = vec![json!({"matchLabels": {"a": "b"}}); 1_000];
+        let object = json!({"aggregationRule": {"clusterRoleSelectors": selectors}});
+        assert_eq!(invalid_fields(role, object), ["aggregationRule"]);
     }
 }
