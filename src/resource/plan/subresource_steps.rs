@@ -8,7 +8,7 @@ use super::super::schema;
 use super::super::validate::Causes;
 use super::decode::{self, Decoded, ExpectedType};
 use super::update::{bump_generation, check_preconditions, require_resource_version};
-use super::{Context, Stored, admission, apply, patch, unsupported_fields, webhooks};
+use super::{Context, Stored, admission, apply, patch, read_by_all, unsupported_fields, webhooks};
 
 /// Decodes the body of a PUT or PATCH as an object of the request's kind. The returned boolean is true if the request
 /// requires a certain revision of the stored object.
@@ -71,6 +71,12 @@ pub(super) fn refuse_new_errors(
 ) -> Result<(), Status> {
     if ctx.request.is_internal() {
         return Ok(());
+    }
+    // If the kind is near its size limit, the comparison below finds the same error in both objects, and ignores it.
+    let mut too_large = Causes::default();
+    read_by_all::check(ctx, object, Some(stored), &mut too_large);
+    if !too_large.is_empty() {
+        return Err(Status::invalid(ctx.kind, ctx.name()?, &too_large));
     }
     // The validation of a custom resource gets the stored object, and itself ignores the errors that were already there.
     let before = ctx.kind.rules.custom.map(|_| stored);

@@ -239,3 +239,17 @@ fn the_total_size_of_roles_is_limited() {
         assert_eq!(first_refused, Some(expected), "{plural}");
     }
 }
+
+#[test]
+fn a_status_counts_towards_the_total_size_of_flow_schemas() {
+    let mut cluster = Cluster::new();
+    let meta = json!({"name": "a", "annotations": {"padding": "x".repeat(200_000)}});
+    let spec = json!({"priorityLevelConfiguration": {"name": "level"}});
+    cluster.create("flowschemas", json!({"metadata": meta, "spec": spec}));
+    let condition = json!({"type": "A", "status": "True", "message": "x".repeat(100_000)});
+    let change = json!({"status": {"conditions": [condition]}});
+    let refused = cluster
+        .send(&merge("flowschemas", "a/status", change))
+        .unwrap_err();
+    assert!(refused.message.contains("together may have"), "{refused}");
+}
