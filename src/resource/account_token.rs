@@ -393,9 +393,9 @@ pub fn common_audiences(token_audiences: &[String], requested: &[String]) -> Vec
     } else {
         requested
     };
-    let common = requested
-        .iter()
-        .filter(|audience| token_audiences.contains(audience));
+    // A TokenReview may name tens of thousands of audiences, and a token thousands.
+    let valid: BTreeSet<&String> = token_audiences.iter().collect();
+    let common = requested.iter().filter(|audience| valid.contains(audience));
     common.cloned().collect()
 }
 
