@@ -20,6 +20,7 @@ use super::metrics::{Metrics, refused_flows};
 use super::policy_cache::PolicyCache;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, Read, Submit, Subscription, Watch};
+use crate::resource::bound_objects::BoundMetadata;
 use crate::resource::plan::may_need_webhooks;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Revision, View};
@@ -60,6 +61,8 @@ pub(super) struct Context {
     pub(super) extension_discovery: ExtensionDiscovery,
     /// The cached RBAC policy and flow control configuration.
     pub(super) rights: PolicyCache,
+    /// The cached metadata of large objects that tokens are bound to.
+    pub(super) bound_metadata: BoundMetadata,
 }
 
 impl Context {
@@ -79,6 +82,7 @@ impl Context {
             documents: Documents::default(),
             custom_discovery: CustomDiscovery::default(),
             calls: Calls::default(),
+            bound_metadata: BoundMetadata::default(),
             extension_discovery: ExtensionDiscovery::default(),
         }
     }

@@ -68,7 +68,9 @@ impl Context {
             return identity.user.is_master();
         };
         if let Some(claims) = &identity.claims
-            && claims.check_bound(&view, self.wall()).is_err()
+            && claims
+                .check_bound(&view, &self.bound_metadata, self.wall())
+                .is_err()
         {
             return false;
         }

@@ -58,7 +58,7 @@ impl Context {
         }
         let view = self.view(Consistency::AtLeast(0)).await;
         let view = view.map_err(|status| status.message)?;
-        let user = claims.user(&view, self.wall())?;
+        let user = claims.user(&view, &self.bound_metadata, self.wall())?;
         Ok((user, audiences, Some(claims)))
     }
 

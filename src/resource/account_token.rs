@@ -12,6 +12,7 @@ use rand::RngCore;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::bound_objects::BoundMetadata;
 use super::kinds::registry;
 use super::rbac::{SERVICE_ACCOUNT, User};
 use super::request::{Status, names};
@@ -211,7 +212,12 @@ impl Claims {
     ///
     /// # Errors
     /// Why the token is not valid any more, as a sentence without a full stop.
-    pub fn user(&self, view: &View, wall_time: Timestamp) -> Result<User, String> {
+    pub fn user(
+        &self,
+        view: &View,
+        metadata: &BoundMetadata,
+        wall_time: Timestamp,
+    ) -> Result<User, String> {
         let now = wall_time.as_second();
         if self.iss != ISSUER {
             return Err("this token has another issuer".to_owned());
@@ -224,7 +230,7 @@ impl Claims {
         if now < self.nbf.saturating_sub(LEEWAY_SECONDS) {
             return Err("this token begins in the future: compare the clocks".to_owned());
         }
-        self.check_bound(view, wall_time)?;
+        self.check_bound(view, metadata, wall_time)?;
         let BoundObjects {
             namespace,
             node,
@@ -256,7 +262,12 @@ impl Claims {
     ///
     /// # Errors
     /// A sentence without a full stop that names the object that is gone.
-    pub fn check_bound(&self, view: &View, now: Timestamp) -> Result<(), String> {
+    pub fn check_bound(
+        &self,
+        view: &View,
+        metadata: &BoundMetadata,
+        now: Timestamp,
+    ) -> Result<(), String> {
         let binding = &self.bound;
         let bound = [
             (
@@ -267,16 +278,15 @@ impl Claims {
             ("pods", "pod", binding.pod.as_ref()),
             ("secrets", "Secret", binding.secret.as_ref()),
         ];
-        let is_deleted = |object: &Value| {
-            let deleted_at = text(object, "/metadata/deletionTimestamp").parse::<Timestamp>();
-            deleted_at
-                .is_ok_and(|deleted_at| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS)
-        };
+        let is_past =
+            |deleted_at: Timestamp| now.as_second() > deleted_at.as_second() + LEEWAY_SECONDS;
         for (plural, kind, reference) in bound {
             let Some(reference) = reference else { continue };
-            let object = find(view, plural, &binding.namespace, &reference.name);
-            let object = object.filter(|object| text(object, "/metadata/uid") == reference.uid);
-            if object.as_ref().is_none_or(is_deleted) {
+            let key = format!("{plural}/{}/{}", binding.namespace, reference.name);
+            let object = metadata
+                .get(view, &key)
+                .filter(|object| object.uid == reference.uid);
+            if object.is_none_or(|object| object.deletion_timestamp.is_some_and(is_past)) {
                 return Err(format!(
                     "this token ended with its {kind} {:?}, which is gone",
                     reference.name
@@ -436,16 +446,25 @@ mod tests {
         };
         let claims = Claims::new(&world.view(), ("default", "ci"), params, now, &mut entropy);
         let claims = claims.unwrap();
-        let user = claims.user(&world.view(), now).unwrap();
+        let user = claims
+            .user(&world.view(), &BoundMetadata::default(), now)
+            .unwrap();
         assert_eq!(user.name, "system:serviceaccount:default:ci");
         assert_eq!(user.extra["authentication.kubernetes.io/pod-name"], ["p"]);
         let error_after = |world: &World, seconds: i64| {
             let then = Timestamp::from_second(now.as_second() + seconds).unwrap();
-            claims.user(&world.view(), then).map(drop).unwrap_err()
+            claims
+                .user(&world.view(), &BoundMetadata::default(), then)
+                .map(drop)
+                .unwrap_err()
         };
         assert!(
             claims
-                .user(&world.view(), now + jiff::SignedDuration::from_secs(650))
+                .user(
+                    &world.view(),
+                    &BoundMetadata::default(),
+                    now + jiff::SignedDuration::from_secs(650)
+                )
                 .is_ok()
         );
         assert!(error_after(&world, 661).contains("ended at"));
@@ -453,7 +472,11 @@ mod tests {
         let deleted =
             json!({"deletionTimestamp": now.to_string(), "finalizers": ["a.example/stay"]});
         world.merge("pods/default/p", json!({ "metadata": deleted }));
-        assert!(claims.user(&world.view(), now).is_ok());
+        assert!(
+            claims
+                .user(&world.view(), &BoundMetadata::default(), now)
+                .is_ok()
+        );
         assert!(error_after(&world, 61).contains("pod \"p\", which is gone"));
         world.remove("pods/default/p");
         assert!(error_after(&world, 0).contains("pod \"p\", which is gone"));
@@ -520,7 +543,11 @@ mod tests {
             "the vault token should not be valid for the API"
         );
         for (_, claims) in &claims {
-            assert!(claims.user(&world.view(), world.now).is_ok());
+            assert!(
+                claims
+                    .user(&world.view(), &BoundMetadata::default(), world.now)
+                    .is_ok()
+            );
         }
     }
 }

@@ -6,6 +6,7 @@
 pub mod account_token;
 pub(crate) mod admission;
 pub mod apply;
+pub mod bound_objects;
 pub mod cache;
 pub mod cel;
 pub mod cron;
