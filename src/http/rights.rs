@@ -26,8 +26,8 @@ use super::route::ResourcePath;
 use super::selection;
 use crate::actors::protocol::messages::Consistency;
 use crate::env::network::Certificate;
-use crate::resource::Status;
 use crate::resource::rbac::{Access, Policy, Target};
+use crate::resource::{ObjectKey, Status};
 
 /// Paths that need no authentication. Load balancers use them to find a healthy node, and clients use them to read the
 /// server's version.
@@ -62,8 +62,14 @@ impl Context {
         Err(policy.refusal(&identity.user, access))
     }
 
-    /// Whether the client still has the permission `access`, and the client's identity is still valid.
-    async fn is_still_allowed(&self, identity: &Identity, access: &Access<'_>) -> bool {
+    /// Whether the client still has the permission `access`, and the client's identity is still valid. `bindings`
+    /// keeps, for each permission that is needed, the binding that granted it at the previous check.
+    async fn is_still_allowed(
+        &self,
+        identity: &Identity,
+        access: &Access<'_>,
+        bindings: &mut Vec<Option<ObjectKey>>,
+    ) -> bool {
         let Ok(view) = self.view(Consistency::AtLeast(0)).await else {
             return identity.user.is_master();
         };
@@ -74,20 +80,31 @@ impl Context {
         {
             return false;
         }
-        let policy = self.rights.update_to(view);
         let user = &identity.user;
-        if let Some(sender) = identity.sender.as_deref() {
-            let required_permissions = identity::impersonation_permissions(user);
-            if !sender.is_master()
-                && !required_permissions
-                    .iter()
-                    .all(|permission| policy.allows(sender, permission))
-            {
+        let sender = identity.sender.as_deref().unwrap_or(user);
+        let mut needed = vec![(user, *access)];
+        if identity.sender.is_some() && !sender.is_master() {
+            let permissions = identity::impersonation_permissions(user).into_iter();
+            needed.extend(permissions.map(|permission| (sender, permission)));
+        }
+        bindings.resize(needed.len(), None);
+        let mut policy = self.rights.update_to(view);
+        for (index, (user, access)) in needed.iter().enumerate() {
+            if index > 0 {
+                // Each check may read many roles, so other tasks get a turn. A policy that is held meanwhile would
+                // be copied if a role changes.
+                drop(policy);
+                tokio::task::yield_now().await;
+                let Ok(newest) = self.policy().await else {
+                    return false;
+                };
+                policy = newest;
+            }
+            if !policy.allows_again(user, access, &mut bindings[index]) {
                 return false;
             }
         }
-        let sender = identity.sender.as_deref().unwrap_or(user);
-        !policy.is_revoked(&sender.name) && (user.is_master() || policy.allows(user, access))
+        !policy.is_revoked(&sender.name)
     }
 
     /// Fails with 403 unless the client has the permission `access`. Then waits for a seat, which is a concurrency slot
@@ -166,6 +183,10 @@ async fn identify(context: &Context, request: &ServiceRequest) -> Result<Identit
     if let Some(user) = identity::impersonated_user(request.headers())? {
         for access in identity::impersonation_permissions(&user) {
             context.check(&identity, &access).await?;
+            if !identity.user.is_master() {
+                // A request may have dozens of these headers, and each check may read many roles.
+                tokio::task::yield_now().await;
+            }
         }
         let sender = std::mem::replace(&mut identity.user, user);
         identity.sender = Some(Box::new(sender));
@@ -198,8 +219,11 @@ pub(super) async fn until_permission_lost(
     identity: &Identity,
     access: &Access<'_>,
 ) {
-    let mut verified_keys = None;
-    while context.is_still_allowed(identity, access).await {
+    let (mut verified_keys, mut bindings) = (None, Vec::new());
+    while context
+        .is_still_allowed(identity, access, &mut bindings)
+        .await
+    {
         if let Some(token) = &identity.token
             && !token.is_signed_by(context.state.signer.keys(), &mut verified_keys)
         {

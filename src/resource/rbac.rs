@@ -460,6 +460,30 @@ impl Policy {
         user.is_master() || self.grant(user, access).is_some()
     }
 
+    /// Like [`Self::allows`], for a check that is repeated. `binding` keeps the binding that allowed the access. If it
+    /// still does, no other role is read.
+    pub fn allows_again(
+        &self,
+        user: &User,
+        access: &Access<'_>,
+        binding: &mut Option<ObjectKey>,
+    ) -> bool {
+        let still_allows = |key: &ObjectKey| {
+            let rules = self
+                .bindings
+                .get(key)
+                .and_then(|binding| self.roles.get(&binding.role));
+            (key.namespace.is_empty() || key.namespace == access.namespace())
+                && self.binding_sets(user).any(|keys| keys.contains(key))
+                && rules.into_iter().flatten().any(|rule| rule.allows(access))
+        };
+        if user.is_master() || binding.as_ref().is_some_and(still_allows) {
+            return true;
+        }
+        *binding = self.grant(user, access).map(|grant| grant.binding.clone());
+        binding.is_some()
+    }
+
     /// Whether a user's certificates are revoked.
     pub fn is_revoked(&self, user: &str) -> bool {
         self.revoked.contains(user)

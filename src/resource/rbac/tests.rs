@@ -197,7 +197,8 @@ fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
         (binding_key.clone(), Some(json!("nonsense"))),
     ] {
         let mut policy = team_policy();
-        assert!(policy.allows(&bob, &pods));
+        let mut last_binding = None;
+        assert!(policy.allows_again(&bob, &pods, &mut last_binding));
         policy.update(
             &key,
             value
@@ -206,6 +207,10 @@ fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
                 .map(str::as_bytes),
         );
         assert!(!policy.allows(&bob, &pods), "{key}");
+        assert!(
+            !policy.allows_again(&bob, &pods, &mut last_binding),
+            "{key}"
+        );
     }
     assert!(Policy::default().allows(&User::new("x", &[MASTERS]), &pods));
 }
@@ -372,4 +377,23 @@ fn a_role_that_is_expensive_to_compare_is_refused() {
 fn a_repeated_group_is_looked_up_once() {
     let user = User::new("bob", &["readers"; 100]);
     assert_eq!(team_policy().bindings_of(&user, "shop").count(), 2);
+}
+
+#[test]
+fn a_repeated_check_tries_the_previous_binding_first() {
+    let (mut policy, [_, bob, _]) = (team_policy(), users());
+    let (pods, mut last_binding) = (Access::to("get", "", "pods", "bank"), None);
+    assert!(policy.allows_again(&bob, &pods, &mut last_binding));
+    let earlier = binding(
+        "ClusterRole",
+        "edit",
+        json!([{"kind": "User", "name": "bob"}]),
+    )
+    .to_string();
+    policy.update(
+        &format!("clusterrolebindings.{GROUP}//a"),
+        Some(earlier.as_bytes()),
+    );
+    assert!(policy.allows_again(&bob, &pods, &mut last_binding));
+    assert_eq!(last_binding, Some(ObjectKey::new("", "bob")));
 }
