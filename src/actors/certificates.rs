@@ -35,6 +35,9 @@ const BACKDATE: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of requests signed in one batch. Each takes a millisecond on the thread that Raft uses.
 const BATCH_SIZE_MAX: usize = 16;
+/// The maximum size of a PKCS #10 request in PEM, in bytes. One with the largest RSA key has 3 KB. Parsing a megabyte
+/// can take a tenth of a second.
+const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The usages that a user's certificate may have.
 const ALLOWED_USAGES: [&str; 3] = ["client auth", "digital signature", "key encipherment"];
 
@@ -62,7 +65,7 @@ impl CertificateSigner {
         loop {
             match tokio::time::timeout(CHECK_INTERVAL, replica.next()).await {
                 Ok(None) => return,
-                Ok(Some(news)) => pending.extend(requests.update(&news)),
+                Ok(Some(news)) => pending.extend(requests.update_yielding(&news).await),
                 Err(_) => {}
             }
             pending.retain(|key| {
@@ -80,11 +83,20 @@ impl CertificateSigner {
             }
             let writes = pending.iter().filter_map(|key| {
                 let status = self.new_status(requests.get(key)?)?;
-                Some(Self::status_write(key, requests.get(key)?, status))
+                Some((
+                    key.clone(),
+                    Self::status_write(key, requests.get(key)?, status),
+                ))
             });
-            let writes: Vec<_> = writes.take(BATCH_SIZE_MAX).collect();
-            // A refused write is tried again if the next state shows that it is still needed.
-            let _ = self.submit.send(Submit(writes)).await;
+            let (keys, writes): (Vec<_>, Vec<_>) = writes.take(BATCH_SIZE_MAX).unzip();
+            // A failed write is tried again if the next state shows that it is still needed. An invalid write is tried
+            // again only after the request has changed.
+            let replies = self.submit.send(Submit(writes)).await.unwrap_or_default();
+            for (key, reply) in keys.iter().zip(replies) {
+                if reply.is_err_and(|status| status.is_invalid_write()) {
+                    pending.remove(key);
+                }
+            }
         }
     }
 
@@ -151,6 +163,11 @@ fn issue_certificate(
     now: SystemTime,
     entropy: [u8; 32],
 ) -> Result<String, String> {
+    if csr.spec.request.0.len() > REQUEST_BYTES_MAX {
+        return Err(format!(
+            "spec.request may have at most {REQUEST_BYTES_MAX} bytes"
+        ));
+    }
     let request =
         CertificateRequest::parse(&csr.spec.request.0).map_err(|error| error.to_string())?;
     if request.user.is_empty() {
@@ -268,6 +285,10 @@ mod tests {
         assert!(pem.starts_with("-----BEGIN CERTIFICATE-----\n"), "{pem}");
         let refused = issue("/O=dev/O=ops/CN=alice", &["server auth"]).unwrap_err();
         assert!(refused.starts_with("usages must have"), "{refused}");
+        let mut large = request("/O=dev/O=ops/CN=alice", &["client auth"]);
+        large.spec.request.0.resize(REQUEST_BYTES_MAX + 1, b'\n');
+        let refused = super::issue_certificate(&authorities, &large, now, [1; 32]).unwrap_err();
+        assert!(refused.starts_with("spec.request may have"), "{refused}");
         let refused = issue("/O=system:masters/CN=mallory", &["client auth"]).unwrap_err();
         assert!(
             refused.starts_with("no request makes members of system:masters"),

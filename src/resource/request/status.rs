@@ -15,6 +15,11 @@ use crate::resource::validate::Causes;
 const CONFLICTS_MAX: usize = 100;
 
 impl Status {
+    /// Whether a write was refused because of its content, so that the same write would be refused again.
+    pub fn is_invalid_write(&self) -> bool {
+        matches!(self.code, 400 | 413 | 422)
+    }
+
     /// A status without details. Messages longer than [`limits::MESSAGE_BYTES_MAX`] are shortened.
     pub fn new(code: u16, reason: &str, message: impl Into<String>) -> Self {
         Self {
