@@ -6,7 +6,7 @@
 //! not a Secret object but a value that all members share. Only the leader signs these tokens. When the cluster's
 //! secret is rotated, the leader signs new tokens.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::Recipient;
@@ -25,12 +25,13 @@ use super::replica::{News, Replica};
 use crate::env::clock::Clock;
 use crate::env::entropy::Entropy;
 use crate::env::signer::Signer;
+use crate::env::workers::LONG_BYTES_MIN;
 use crate::resource::account_token::{
     ACCOUNT_NAME, Claims, SECONDS_MAX, TOKEN_SECRET, TokenParams,
 };
 use crate::resource::cache::split_key;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Verb, Writer};
-use crate::store::{Record, View};
+use crate::store::{RECORD_BYTES, Record, View};
 
 const WRITER: Writer = Writer {
     user: "system:kagero:token-controller",
@@ -41,6 +42,32 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of Secrets that get a token in one batch. Signing one token takes a millisecond on the thread
 /// that Raft uses.
 const BATCH_SIZE_MAX: usize = 16;
+
+/// What the task keeps about a token Secret, so that a Secret is parsed only when it changes or gets a token.
+struct TokenSecret {
+    /// The store key of its ServiceAccount.
+    account: String,
+    /// The fingerprint of the cluster secret that signed its token.
+    signed_by: Option<String>,
+}
+
+/// The token Secrets, by store key.
+type TokenSecrets = BTreeMap<String, TokenSecret>;
+
+/// Counts the bytes that were read since other tasks had a turn.
+#[derive(Default)]
+struct BytesRead(usize);
+
+impl BytesRead {
+    /// Counts one record, and gives other tasks a turn after about a millisecond of work.
+    async fn add(&mut self, bytes: usize) {
+        self.0 += RECORD_BYTES as usize + bytes;
+        if self.0 >= LONG_BYTES_MIN {
+            self.0 = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
 
 /// The background task that writes the tokens into the Secrets.
 pub struct AccountSecrets {
@@ -60,14 +87,14 @@ impl AccountSecrets {
     /// Runs until the node stops.
     pub async fn run(self) {
         let mut replica = Replica::new(self.known.clone());
-        // The keys of all token Secrets. Most clusters have none.
-        let mut token_secrets = BTreeSet::new();
+        // Most clusters have none.
+        let mut token_secrets = TokenSecrets::new();
         let mut next_check = Instant::now();
         loop {
             match tokio::time::timeout_at(next_check, replica.next()).await {
                 Ok(None) => return,
                 Ok(Some(news)) => {
-                    if !update_token_secrets(&news, &mut token_secrets) {
+                    if !update_token_secrets(&news, &mut token_secrets).await {
                         continue;
                     }
                 }
@@ -79,24 +106,51 @@ impl AccountSecrets {
                 (leads && !token_secrets.is_empty()).then(|| known.view.clone())
             });
             let Some(view) = view else { continue };
-            let writes = token_secrets
-                .iter()
-                .filter_map(|key| self.token_write(&view, key));
-            let writes: Vec<_> = writes.take(BATCH_SIZE_MAX).collect();
-            if !writes.is_empty() {
-                // A rejected write is retried at the next check.
-                let _ = self.submit.send(Submit(writes)).await;
+            let (keys, writes) = self.next_writes(&view, &token_secrets).await;
+            if writes.is_empty() {
+                continue;
+            }
+            // A failed write is retried at the next check. An invalid write, e.g. to an immutable Secret, is retried
+            // only after the Secret has changed.
+            let replies = self.submit.send(Submit(writes)).await.unwrap_or_default();
+            for (key, reply) in keys.iter().zip(replies) {
+                if reply.is_err_and(|status| status.is_invalid_write()) {
+                    token_secrets.remove(key);
+                }
             }
         }
+    }
+
+    /// The next batch of Secrets that have no token of the newest cluster secret: their keys, and their writes.
+    async fn next_writes(
+        &self,
+        view: &View,
+        token_secrets: &TokenSecrets,
+    ) -> (Vec<String>, Vec<Request>) {
+        let (mut keys, mut writes) = (Vec::new(), Vec::new());
+        let (fingerprint, mut read) = (self.signer.fingerprint(), BytesRead::default());
+        for (key, secret) in token_secrets {
+            read.add(0).await;
+            if secret.signed_by == fingerprint || view.get(&secret.account).is_none() {
+                continue;
+            }
+            if let Some(write) = self.token_write(view, key) {
+                keys.push(key.clone());
+                writes.push(write);
+            }
+            if writes.len() == BATCH_SIZE_MAX {
+                break;
+            }
+            read.add(LONG_BYTES_MIN).await;
+        }
+        (keys, writes)
     }
 
     /// Returns the write that stores a token in a Secret. Returns `None` if the Secret already has a token that was
     /// signed with the newest cluster secret.
     fn token_write(&self, view: &View, key: &str) -> Option<Request> {
         let secret: Secret = serde_json::from_slice(&view.get(key)?.value).ok()?;
-        let token = secret.data.as_ref().and_then(|data| data.get("token"));
-        let token = token.and_then(|token| std::str::from_utf8(&token.0).ok());
-        let signed_by = token.and_then(signer_fingerprint);
+        let signed_by = signed_by(&secret);
         if signed_by.is_some() && signed_by == self.signer.fingerprint() {
             return None;
         }
@@ -136,32 +190,47 @@ fn claims(
     Claims::new(view, (&secret_key.namespace, account), params, now, entropy).ok()
 }
 
-/// Updates `token_secrets`, the keys of the token Secrets. Returns whether any of them is new or has changed.
-fn update_token_secrets(news: &News, token_secrets: &mut BTreeSet<String>) -> bool {
-    let is_token_secret = |record: &Record| {
-        let mentions_type = memmem::find(&record.value, TOKEN_SECRET.as_bytes()).is_some();
-        let secret = mentions_type.then(|| serde_json::from_slice::<Secret>(&record.value));
-        secret.is_some_and(|secret| {
-            secret.is_ok_and(|secret| secret.type_.as_deref() == Some(TOKEN_SECRET))
-        })
-    };
-    let Some(changes) = news.changes() else {
+/// The fingerprint of the cluster secret that signed the token in a Secret.
+fn signed_by(secret: &Secret) -> Option<String> {
+    let token = secret.data.as_ref()?.get("token")?;
+    signer_fingerprint(std::str::from_utf8(&token.0).ok()?)
+}
+
+/// Parses a stored Secret; `None` if it is not a token Secret.
+fn token_secret(key: &str, record: &Record) -> Option<TokenSecret> {
+    memmem::find(&record.value, TOKEN_SECRET.as_bytes())?;
+    let secret: Secret = serde_json::from_slice(&record.value).ok()?;
+    let account = secret.metadata.annotations.as_ref()?.get(ACCOUNT_NAME)?;
+    let namespace = split_key(key)?.1.namespace;
+    (secret.type_.as_deref() == Some(TOKEN_SECRET)).then(|| TokenSecret {
+        account: format!("serviceaccounts/{namespace}/{account}"),
+        signed_by: signed_by(&secret),
+    })
+}
+
+/// Updates `token_secrets`. Returns whether any of them is new or has changed.
+async fn update_token_secrets(news: &News, token_secrets: &mut TokenSecrets) -> bool {
+    let changed: Vec<(&str, Option<&Record>)> = if let Some(changes) = news.changes() {
+        let changes = changes.range(SECRETS_PREFIX.to_owned()..);
+        let changes = changes.take_while(|(key, _)| key.starts_with(SECRETS_PREFIX));
+        changes
+            .map(|(key, record)| (key.as_str(), record.as_ref()))
+            .collect()
+    } else {
+        token_secrets.clear();
         let secrets = news.view.range(SECRETS_PREFIX);
-        let secrets = secrets.filter(|(_, record)| is_token_secret(record));
-        *token_secrets = secrets.map(|(key, _)| key.to_owned()).collect();
-        return !token_secrets.is_empty();
+        secrets.map(|(key, record)| (key, Some(record))).collect()
     };
-    let mut has_changed = false;
-    for (key, record) in changes.range(SECRETS_PREFIX.to_owned()..) {
-        if !key.starts_with(SECRETS_PREFIX) {
-            break;
-        }
-        if record.as_ref().is_some_and(is_token_secret) {
-            token_secrets.insert(key.clone());
+    let (mut has_changed, mut read) = (false, BytesRead::default());
+    for (key, record) in changed {
+        if let Some(secret) = record.and_then(|record| token_secret(key, record)) {
+            token_secrets.insert(key.to_owned(), secret);
             has_changed = true;
         } else {
             token_secrets.remove(key);
         }
+        read.add(record.map_or(0, |record| record.value.len()))
+            .await;
     }
     has_changed
 }
@@ -231,5 +300,19 @@ mod tests {
             writes.try_recv().is_err(),
             "a Secret with a token should not be written again"
         );
+    }
+
+    #[actix::test]
+    async fn other_tasks_run_while_large_secrets_are_parsed() {
+        let mut state = Store::new();
+        let annotations = json!({ACCOUNT_NAME: "ci", "padding": "x".repeat(LONG_BYTES_MIN)});
+        let secret = json!({"metadata": {"annotations": annotations}, "type": TOKEN_SECRET});
+        store::write(&mut state, "secrets/default/ci", Some(&secret.to_string()));
+        let (_publish, known) =
+            watch::channel(Some(store::published(&state, PeerId(1), Role::Leader)));
+        let news = Replica::new(known).next().await.unwrap();
+        let mut token_secrets = TokenSecrets::new();
+        let update = update_token_secrets(&news, &mut token_secrets);
+        assert_eq!(futures::FutureExt::now_or_never(update), None);
     }
 }
