@@ -1,6 +1,7 @@
 //! The data that a pod needs from cluster-scoped objects: the certificates of ClusterTrustBundles, and the handler of
 //! its RuntimeClass. Each node reads these objects from its own copy of the cluster state.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
@@ -10,6 +11,7 @@ use k8s_openapi::api::core::v1::{ClusterTrustBundleProjection, Pod, VolumeProjec
 use serde_json::Value;
 
 use super::kinds::registry;
+use super::pod_certificate::carrier::PLACEHOLDER_PREFIX;
 use super::schema::json::non_empty_str;
 use super::selector::Labels;
 use super::validate::certificates::pem_blocks;
@@ -17,6 +19,11 @@ use crate::store::{Revision, View};
 
 /// The key of the RuntimeClass handler in the result of [`NodeObjects::find`].
 pub const HANDLER: &str = "/handler";
+/// The most bytes that the lookup for one pod may read and copy. The list of all public authorities has 220 KB. A pod
+/// may have thousands of sources that select the same bundles.
+const POD_BYTES_MAX: usize = 4 << 20;
+/// The bytes that a lookup counts for each bundle and each certificate that it looks at, besides their text.
+const ITEM_BYTES: usize = 16;
 
 /// The cluster-scoped objects that one pod refers to.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,8 +39,30 @@ pub struct NodeReads {
 pub struct NodeObjects {
     /// The number of objects and their newest revision. This pair changes whenever one of the objects changes.
     version: (usize, Revision),
-    bundles: Vec<Value>,
-    classes: Vec<Value>,
+    bundles: BTreeMap<String, Bundle>,
+    /// The handler of each RuntimeClass.
+    handlers: BTreeMap<String, String>,
+}
+
+/// The parts of a ClusterTrustBundle that a lookup needs.
+#[derive(Debug)]
+struct Bundle {
+    signer: Option<String>,
+    labels: Value,
+    /// Each certificate in PEM.
+    certificates: Vec<String>,
+}
+
+impl Bundle {
+    fn of(object: &Value) -> Self {
+        let text = object["spec"]["trustBundle"].as_str().unwrap_or_default();
+        let blocks = pem_blocks(text, "CERTIFICATE").unwrap_or_default();
+        Self {
+            signer: non_empty_str(&object["spec"]["signerName"]).map(str::to_owned),
+            labels: object["metadata"]["labels"].clone(),
+            certificates: blocks.iter().map(|der| pem(der)).collect(),
+        }
+    }
 }
 
 impl NodeReads {
@@ -47,15 +76,28 @@ impl NodeReads {
         let bundles: Vec<_> = projected.flatten().filter_map(bundle).collect();
         (class.is_some() || !bundles.is_empty()).then_some(Self { class, bundles })
     }
+
+    /// Whether the pod has a source that can select a bundle.
+    pub fn has_bundles(&self) -> bool {
+        let mut names = self
+            .bundles
+            .iter()
+            .map(|source| source.name.as_deref().unwrap_or_default());
+        names.any(|name| !name.starts_with(PLACEHOLDER_PREFIX))
+    }
 }
 
 impl NodeObjects {
     /// Creates the collection from ClusterTrustBundles and RuntimeClasses in their API JSON form.
     pub fn new(bundles: Vec<Value>, classes: Vec<Value>) -> Self {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let bundle = |object: &Value| (text(&object["metadata"]["name"]), Bundle::of(object));
+        let handler =
+            |object: &Value| (text(&object["metadata"]["name"]), text(&object["handler"]));
         Self {
             version: (0, 0),
-            bundles,
-            classes,
+            bundles: bundles.iter().map(bundle).collect(),
+            handlers: classes.iter().map(handler).collect(),
         }
     }
 
@@ -82,50 +124,65 @@ impl NodeObjects {
         };
         *self = Self {
             version,
-            bundles: read(&bundles),
-            classes: read(&classes),
+            ..Self::new(read(&bundles), read(&classes))
         };
         true
     }
 
-    /// The data for a pod, under the keys [`HANDLER`] and [`bundle_key`]. Objects that do not exist have no entry.
-    pub fn find(&self, reads: &NodeReads) -> BTreeMap<String, ByteString> {
-        let class = reads.class.as_ref().and_then(|name| {
-            let mut classes = self.classes.iter();
-            let class = classes.find(|class| class["metadata"]["name"] == *name)?;
-            let handler = class["handler"].as_str()?.as_bytes().to_vec();
-            Some((HANDLER.to_owned(), ByteString(handler)))
-        });
-        let bundles = reads.bundles.iter().filter_map(|source| {
-            let pem = self.trusted_pem(source)?;
-            Some((bundle_key(source), ByteString(pem.into_bytes())))
-        });
-        class.into_iter().chain(bundles).collect()
+    /// The data for a pod, under the keys [`HANDLER`] and [`bundle_key`]. Objects that do not exist have no entry, and
+    /// neither have the sources beyond [`POD_BYTES_MAX`]. Also returns how many bytes were read and copied.
+    pub fn find(&self, reads: &NodeReads) -> (BTreeMap<String, ByteString>, usize) {
+        let (mut found, mut bytes_left) = (BTreeMap::new(), POD_BYTES_MAX);
+        if let Some(handler) = reads
+            .class
+            .as_ref()
+            .and_then(|name| self.handlers.get(name))
+        {
+            found.insert(HANDLER.to_owned(), ByteString(handler.as_bytes().to_vec()));
+        }
+        for source in &reads.bundles {
+            if let Entry::Vacant(entry) = found.entry(bundle_key(source))
+                && let Some(pem) = self.trusted_pem(source, &mut bytes_left)
+            {
+                entry.insert(ByteString(pem.into_bytes()));
+            }
+        }
+        (found, POD_BYTES_MAX - bytes_left)
     }
 
-    /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle matches.
-    fn trusted_pem(&self, source: &ClusterTrustBundleProjection) -> Option<String> {
-        let labels = source.label_selector.as_ref().map(Labels::of);
-        // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
-        let labels = labels.transpose().ok()?;
-        let is_selected = |bundle: &&Value| {
-            if let Some(name) = &source.name {
-                return bundle["metadata"]["name"] == *name;
-            }
-            let signer = non_empty_str(&bundle["spec"]["signerName"]);
-            let labels = labels.as_ref();
-            signer.is_some()
-                && signer == source.signer_name.as_deref()
-                && labels.is_some_and(|labels| labels.matches_json(&bundle["metadata"]["labels"]))
+    /// The certificates of all bundles that a volume source selects, as PEM without duplicates. `None` if no bundle
+    /// matches, or if `bytes_left` is too small.
+    fn trusted_pem(
+        &self,
+        source: &ClusterTrustBundleProjection,
+        bytes_left: &mut usize,
+    ) -> Option<String> {
+        let mut spend = |bytes: usize| {
+            *bytes_left = bytes_left.saturating_sub(ITEM_BYTES + bytes);
+            (*bytes_left > 0).then_some(())
         };
-        let mut selected = self.bundles.iter().filter(is_selected).peekable();
-        selected.peek()?;
-        let texts = selected.filter_map(|bundle| bundle["spec"]["trustBundle"].as_str());
-        let certificates: BTreeSet<Vec<u8>> = texts
-            .filter_map(|text| pem_blocks(text, "CERTIFICATE").ok())
-            .flatten()
-            .collect();
-        Some(certificates.iter().map(|der| pem(der)).collect())
+        let mut selected = Vec::new();
+        if let Some(name) = &source.name {
+            selected.push(self.bundles.get(name)?);
+        } else {
+            let selector_bytes = bundle_key(source).len();
+            spend(selector_bytes)?;
+            // As in Kubernetes, an absent selector matches no bundle, and an empty selector matches all.
+            let labels = Labels::of(source.label_selector.as_ref()?).ok()?;
+            for bundle in self.bundles.values() {
+                let has_signer = bundle.signer.is_some() && bundle.signer == source.signer_name;
+                spend(if has_signer { selector_bytes } else { 0 })?;
+                if has_signer && labels.matches_json(&bundle.labels) {
+                    selected.push(bundle);
+                }
+            }
+        }
+        let mut certificates = BTreeSet::new();
+        for certificate in selected.iter().flat_map(|bundle| &bundle.certificates) {
+            spend(certificate.len())?;
+            certificates.insert(certificate.as_str());
+        }
+        (!selected.is_empty()).then(|| certificates.into_iter().collect())
     }
 }
 
@@ -178,7 +235,8 @@ mod tests {
             let mut source = source;
             source["path"] = json!("p");
             let source = serde_json::from_value(source).unwrap();
-            let text = objects.trusted_pem(&source)?;
+            let mut bytes_left = POD_BYTES_MAX;
+            let text = objects.trusted_pem(&source, &mut bytes_left)?;
             let lines = text.lines().filter(|line| !line.starts_with('-'));
             Some(lines.collect::<String>())
         };
@@ -195,5 +253,21 @@ mod tests {
             None
         );
         assert_eq!(select(by_signer(Value::Null)), None);
+    }
+
+    #[test]
+    fn the_size_of_the_bundles_of_one_pod_is_limited() {
+        let large = bundle("a:s:one", "a/s", "live", &"AAAA".repeat(250_000));
+        let source = |number: usize| {
+            let absent = json!({"key": format!("k{number}"), "operator": "DoesNotExist"});
+            let source = json!({"signerName": "a/s", "labelSelector": {"matchExpressions": [absent]}, "path": "p"});
+            serde_json::from_value(source).unwrap()
+        };
+        let reads = NodeReads {
+            class: None,
+            bundles: (0..10).map(source).collect(),
+        };
+        let (found, bytes) = NodeObjects::new(vec![large], Vec::new()).find(&reads);
+        assert_eq!((found.len(), bytes), (4, POD_BYTES_MAX));
     }
 }

@@ -116,7 +116,7 @@ impl<A: Api> Cluster<'_, A> {
         let bundles = list("/apis/certificates.k8s.io/v1/clustertrustbundles").await;
         let classes = list("/apis/node.k8s.io/v1/runtimeclasses").await;
         let found = NodeReads::of(pod)
-            .map(|node_reads| NodeObjects::new(bundles, classes).find(&node_reads));
+            .map(|node_reads| NodeObjects::new(bundles, classes).find(&node_reads).0);
         let secret = Secret {
             data: found,
             ..Secret::default()

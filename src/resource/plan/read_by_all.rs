@@ -39,6 +39,9 @@ const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
 /// The maximum total size of a namespace's Roles, and also of its RoleBindings, in bytes. About three thousand typical
 /// objects fit.
 const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
+/// The maximum total size of the ClusterTrustBundles, and also of the RuntimeClasses, in bytes. After each change, all
+/// these objects are read again on Raft's thread.
+const NODE_OBJECTS_BYTES_MAX: usize = 4 << 20;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
@@ -54,6 +57,7 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         "Role" | "RoleBinding" if ctx.kind.group == rbac::GROUP => {
             Some((usize::MAX, NAMESPACE_RBAC_BYTES_MAX))
         }
+        "ClusterTrustBundle" | "RuntimeClass" => Some((usize::MAX, NODE_OBJECTS_BYTES_MAX)),
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }

@@ -44,6 +44,10 @@ const RETRY_DELAY_SECONDS: i64 = 60;
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The most bytes of ClusterTrustBundles that the lookups for all pods of a node read and copy. Each pod has its own
+/// copy, and all lookups are repeated when a bundle changes. Beyond this limit, a pod waits for its bundles.
+const BUNDLE_BYTES_MAX: usize = 64 << 20;
+
 /// Signs tokens on this node, or requests them from the leader.
 pub struct TokenIssuer {
     /// Signs the tokens.
@@ -83,6 +87,10 @@ pub(super) struct PodData {
     is_requested: bool,
     reads: Option<NodeReads>,
     cluster_objects: Option<BTreeMap<String, ByteString>>,
+    /// Whether `cluster_objects` must be looked up again.
+    is_outdated: bool,
+    /// The bytes that the last lookup counted towards [`BUNDLE_BYTES_MAX`].
+    bundle_bytes: usize,
     /// The pod's certificates, by the id of their `podCertificate` source. `certificates.rs` requests the certificates.
     pub(super) certificates: BTreeMap<u64, Renewal>,
     /// The tokens, certificates and cluster-scoped objects in one map; `None` until the pod has its first tokens.
@@ -116,6 +124,7 @@ impl Tokens {
                 desired.maps.push((pod.data_key, None));
             }
         }
+        let mut bundle_bytes = self.bundle_bytes();
         let mut previous_pods = if desired.full {
             std::mem::take(&mut self.pods)
         } else {
@@ -145,6 +154,8 @@ impl Tokens {
                 is_requested: false,
                 reads,
                 cluster_objects: None,
+                is_outdated: true,
+                bundle_bytes: 0,
                 certificates: carrier::sources(pod)
                     .map(|source| (source.id(), Renewal::new(source)))
                     .collect(),
@@ -154,12 +165,17 @@ impl Tokens {
                 // The leader would reject these certificate requests.
                 pod.certificates.clear();
             }
-            pod.refresh(self.issuer.as_mut(), &self.objects, now);
+            pod.refresh(self.issuer.as_mut(), &self.objects, &mut bundle_bytes, now);
             desired
                 .maps
                 .push((pod.data_key.clone(), pod.merged_data.clone()));
             self.pods.insert(uid.clone(), pod);
         }
+    }
+
+    /// The bytes that all pods count towards [`BUNDLE_BYTES_MAX`].
+    fn bundle_bytes(&self) -> usize {
+        self.pods.values().map(|pod| pod.bundle_bytes).sum()
     }
 
     /// Updates `objects` from this node's copy of the state. After a change, each pod must look up its objects again.
@@ -175,7 +191,7 @@ impl Tokens {
         let view = replica.or_else(|| issuer.followed.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
-                pod.cluster_objects = None;
+                pod.is_outdated = true;
             }
         }
     }
@@ -185,9 +201,9 @@ impl Tokens {
         if self.pods.values().any(|pod| pod.reads.is_some()) {
             self.refresh_objects();
         }
-        let mut maps = Vec::new();
+        let (mut maps, mut bundle_bytes) = (Vec::new(), self.bundle_bytes());
         for pod in self.pods.values_mut() {
-            if pod.refresh(self.issuer.as_mut(), &self.objects, now) {
+            if pod.refresh(self.issuer.as_mut(), &self.objects, &mut bundle_bytes, now) {
                 maps.push((pod.data_key.clone(), pod.merged_data.clone()));
             }
         }
@@ -200,21 +216,24 @@ impl Tokens {
 }
 
 impl PodData {
-    /// Renews the pod's data if it is due. Returns false if nothing has changed.
+    /// Renews the pod's data if it is due. Returns false if nothing has changed. `all_bundle_bytes` is the sum of
+    /// `bundle_bytes` of all pods.
     fn refresh(
         &mut self,
         issuer: Option<&mut TokenIssuer>,
         objects: &NodeObjects,
+        all_bundle_bytes: &mut usize,
         now: Timestamp,
     ) -> bool {
         let mut has_changed = false;
-        if let Some(reads) = self
-            .reads
-            .as_ref()
-            .filter(|_| self.cluster_objects.is_none())
+        let others_bytes = all_bundle_bytes.saturating_sub(self.bundle_bytes);
+        if let Some(reads) = self.reads.as_ref().filter(|_| self.is_outdated)
+            && (others_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
         {
-            self.cluster_objects = Some(objects.find(reads));
-            has_changed = true;
+            let (found, bytes) = objects.find(reads);
+            (self.cluster_objects, self.bundle_bytes) = (Some(found), bytes);
+            *all_bundle_bytes = others_bytes + bytes;
+            (self.is_outdated, has_changed) = (false, true);
         }
         let secret = issuer
             .as_ref()
@@ -236,6 +255,10 @@ impl PodData {
 
     /// Merges all of the pod's data into one map. Returns false if the map has not changed.
     pub(super) fn merge_data(&mut self) -> bool {
+        if self.reads.is_some() && self.cluster_objects.is_none() {
+            // The pod waits for its bundles. Without them, an optional source would become an empty file.
+            return false;
+        }
         let cluster_objects = self.cluster_objects.iter().flatten();
         let cluster_objects = cluster_objects.map(|(key, value)| (key.clone(), value.clone()));
         let cluster_objects =
@@ -421,6 +444,8 @@ mod tests {
             is_requested: false,
             reads: None,
             cluster_objects: None,
+            is_outdated: true,
+            bundle_bytes: 0,
             certificates: BTreeMap::new(),
             merged_data: None,
         };
