@@ -145,9 +145,9 @@ impl Ledger {
             ids.insert(machine.id.clone());
         }
         let no_longer_running = self.on.difference(&ids);
-        self.evictions += no_longer_running
-            .filter(|id| !stopped.contains(*id))
-            .count() as u64;
+        let evicted = no_longer_running.filter(|id| !stopped.contains(*id));
+        // A client may have written any number into the ConfigMap.
+        self.evictions = self.evictions.saturating_add(evicted.count() as u64);
         self.interrupted_pod_minutes += interrupted as f64 * seconds / 60.0;
         self.on = ids;
     }

@@ -482,3 +482,16 @@ fn the_ledger_counts_hours_evictions_and_months_over_a_change_of_leaders() {
         "two hours without a leader are not counted: {ledger:?}"
     );
 }
+
+#[test]
+fn the_number_of_evictions_does_not_overflow() {
+    let now: jiff::Timestamp = "2026-12-01T00:00:00Z".parse().unwrap();
+    let mut ledger = Ledger {
+        month: "2026-12".to_owned(),
+        evictions: u64::MAX,
+        on: BTreeSet::from(["gone".to_owned()]),
+        ..Ledger::default()
+    };
+    ledger.add(&MachineOptions::default(), &[], 0, &BTreeSet::new(), now);
+    assert_eq!(ledger.evictions, u64::MAX);
+}
