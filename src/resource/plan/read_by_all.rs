@@ -3,12 +3,14 @@
 //! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
 //! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
 //! against all pods. Each write of a Service reads all ServiceCIDRs. A new pod, claim or Ingress reads all its classes
-//! to find the default.
+//! to find the default. A permission check may read all ClusterRoles and their bindings, and all Roles and RoleBindings
+//! of one namespace.
 
 use serde_json::Value;
 
 use super::Context;
 use crate::resource::custom;
+use crate::resource::rbac;
 use crate::resource::validate::Causes;
 use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP, expressions};
 
@@ -56,6 +58,12 @@ const NODE_OBJECTS_BYTES_MAX: usize = 2 << 20;
 const SERVICE_CIDRS_MAX: usize = 100;
 /// The maximum total size of the ServiceCIDRs, in bytes. A typical one takes less than 1 KB.
 const SERVICE_CIDRS_BYTES_MAX: usize = 128 << 10;
+/// The maximum total size of the ClusterRoles, and also of the ClusterRoleBindings, in bytes. About ten thousand typical
+/// objects fit. Decoded rules take up to ten times this size in memory.
+const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
+/// The maximum total size of a namespace's Roles, and also of its RoleBindings, in bytes. About three thousand typical
+/// objects fit.
+const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
@@ -68,6 +76,12 @@ fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
         }
         "ClusterTrustBundle" | "RuntimeClass" => Some((NODE_OBJECTS_MAX, NODE_OBJECTS_BYTES_MAX)),
         "IngressClass" | "PriorityClass" | "StorageClass" => Some((CLASSES_MAX, CLASSES_BYTES_MAX)),
+        "ClusterRole" | "ClusterRoleBinding" if ctx.kind.group == rbac::GROUP => {
+            Some((usize::MAX, CLUSTER_RBAC_BYTES_MAX))
+        }
+        "Role" | "RoleBinding" if ctx.kind.group == rbac::GROUP => {
+            Some((usize::MAX, NAMESPACE_RBAC_BYTES_MAX))
+        }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
         "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),

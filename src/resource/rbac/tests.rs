@@ -197,7 +197,8 @@ fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
         (binding_key.clone(), Some(json!("nonsense"))),
     ] {
         let mut policy = team_policy();
-        assert!(policy.allows(&bob, &pods));
+        let mut last_binding = None;
+        assert!(policy.allows_again(&bob, &pods, &mut last_binding));
         policy.update(
             &key,
             value
@@ -206,6 +207,10 @@ fn a_permission_is_lost_when_its_binding_role_or_subject_is_removed() {
                 .map(str::as_bytes),
         );
         assert!(!policy.allows(&bob, &pods), "{key}");
+        assert!(
+            !policy.allows_again(&bob, &pods, &mut last_binding),
+            "{key}"
+        );
     }
     assert!(Policy::default().allows(&User::new("x", &[MASTERS]), &pods));
 }
@@ -321,4 +326,74 @@ fn users_cannot_grant_permissions_that_they_lack() {
             .check_has_permissions(&ci, "shop", &wanted(star_name_rule))
             .is_err()
     );
+}
+
+#[test]
+fn the_proposed_role_for_secrets_allows_only_the_request() {
+    let policy = policy(&[("clusterroles /edit", role(json!(Rule::everything())))]);
+    let message = |access: Access<'_>| policy.refusal(&User::new("eve", &[]), &access).message;
+    let get = message(Access::to("get", "", "secrets", "shop").named("db"));
+    assert!(
+        get.contains("--verb=get --resource=secrets --resource-name=db &&"),
+        "{get}"
+    );
+    let list = message(Access::to("list", "", "secrets", "shop"));
+    assert!(list.contains("--verb=list --resource=secrets &&"), "{list}");
+}
+
+/// A rule with one verb, for a thousand resources whose names start with `prefix`.
+fn wide_rule(verb: &str, prefix: &str) -> Value {
+    let resources: Vec<String> = (0..1_000)
+        .map(|number| format!("{prefix}{number}"))
+        .collect();
+    json!({"verbs": [verb], "apiGroups": [""], "resources": resources})
+}
+
+#[test]
+fn a_role_that_is_expensive_to_compare_is_refused() {
+    let eve = json!([{"kind": "User", "name": "eve"}]);
+    let policy = policy(&[
+        (
+            "roles shop/own",
+            role(json!(vec![wide_rule("get", "a"); 45])),
+        ),
+        ("rolebindings shop/own", binding("Role", "own", eve)),
+    ]);
+    let check = |rules: Value| {
+        let rules: Vec<Rule> = serde_json::from_value(rules).unwrap();
+        policy.check_has_permissions(&User::new("eve", &[]), "shop", &rules)
+    };
+    assert_eq!(check(json!([wide_rule("get", "a")])), Ok(()));
+    let long_verb = json!([wide_rule(&"v".repeat(10_000), "a")]);
+    assert_eq!(check(long_verb), Err(MissingPermissions::TooManyRules));
+    let many_comparisons = json!([wide_rule("get", "b")]);
+    assert_eq!(
+        check(many_comparisons),
+        Err(MissingPermissions::TooManyRules)
+    );
+}
+
+#[test]
+fn a_repeated_group_is_looked_up_once() {
+    let user = User::new("bob", &["readers"; 100]);
+    assert_eq!(team_policy().bindings_of(&user, "shop").count(), 2);
+}
+
+#[test]
+fn a_repeated_check_tries_the_previous_binding_first() {
+    let (mut policy, [_, bob, _]) = (team_policy(), users());
+    let (pods, mut last_binding) = (Access::to("get", "", "pods", "bank"), None);
+    assert!(policy.allows_again(&bob, &pods, &mut last_binding));
+    let earlier = binding(
+        "ClusterRole",
+        "edit",
+        json!([{"kind": "User", "name": "bob"}]),
+    )
+    .to_string();
+    policy.update(
+        &format!("clusterrolebindings.{GROUP}//a"),
+        Some(earlier.as_bytes()),
+    );
+    assert!(policy.allows_again(&bob, &pods, &mut last_binding));
+    assert_eq!(last_binding, Some(ObjectKey::new("", "bob")));
 }

@@ -44,13 +44,15 @@ const RETRY_DELAY_SECONDS: i64 = 60;
 /// How much work may be done for all pods between two checks. The other pods wait for the next check. The unit is one
 /// signed token, which takes about 0.3 ms.
 const WORK_PER_CHECK_MAX: usize = 256;
-/// The work of searching the ClusterTrustBundles for one volume source, in signed tokens.
-const WORK_PER_SOURCE: usize = 4;
 /// Copying this many bytes of certificates takes as long as signing one token.
 const BYTES_PER_TOKEN: usize = 16 << 10;
 
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most bytes of ClusterTrustBundles that the lookups for all pods of a node read and copy. Each pod has its own
+/// copy, and all lookups are repeated when a bundle changes. Beyond this limit, a pod waits for its bundles.
+const BUNDLE_BYTES_MAX: usize = 64 << 20;
 
 /// Signs tokens on this node, or requests them from the leader.
 pub struct TokenIssuer {
@@ -91,6 +93,10 @@ pub(super) struct PodData {
     is_requested: bool,
     reads: Option<NodeReads>,
     cluster_objects: Option<BTreeMap<String, ByteString>>,
+    /// Whether `cluster_objects` must be looked up again.
+    is_outdated: bool,
+    /// The bytes that the last lookup counted towards [`BUNDLE_BYTES_MAX`].
+    bundle_bytes: usize,
     /// The pod's certificates, by the id of their `podCertificate` source. `certificates.rs` requests the certificates.
     pub(super) certificates: BTreeMap<u64, Renewal>,
     /// The tokens, certificates and cluster-scoped objects in one map; `None` until the pod has its first tokens.
@@ -126,6 +132,7 @@ impl Tokens {
                 desired.maps.push((pod.data_key, None));
             }
         }
+        let mut bundle_bytes = self.bundle_bytes();
         let mut previous_pods = if desired.full {
             std::mem::take(&mut self.pods)
         } else {
@@ -161,17 +168,30 @@ impl Tokens {
                 is_requested: false,
                 reads,
                 cluster_objects: None,
+                is_outdated: true,
+                bundle_bytes: 0,
                 certificates: carrier::sources(pod)
                     .map(|source| (source.id(), Renewal::new(source)))
                     .collect(),
                 merged_data: None,
             });
-            pod.refresh(self.issuer.as_mut(), &self.objects, now, &mut self.work);
+            pod.refresh(
+                self.issuer.as_mut(),
+                &self.objects,
+                &mut bundle_bytes,
+                now,
+                &mut self.work,
+            );
             desired
                 .maps
                 .push((pod.data_key.clone(), pod.merged_data.clone()));
             self.pods.insert(uid.clone(), pod);
         }
+    }
+
+    /// The bytes that all pods count towards [`BUNDLE_BYTES_MAX`].
+    fn bundle_bytes(&self) -> usize {
+        self.pods.values().map(|pod| pod.bundle_bytes).sum()
     }
 
     /// Updates `objects` from this node's copy of the state. After a change, each pod must look up its objects again.
@@ -187,7 +207,7 @@ impl Tokens {
         let view = replica.or_else(|| issuer.followed.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
-                pod.cluster_objects = None;
+                pod.is_outdated = true;
             }
         }
     }
@@ -198,9 +218,15 @@ impl Tokens {
             self.refresh_objects();
         }
         self.work = 0;
-        let mut maps = Vec::new();
+        let (mut maps, mut bundle_bytes) = (Vec::new(), self.bundle_bytes());
         for pod in self.pods.values_mut() {
-            if pod.refresh(self.issuer.as_mut(), &self.objects, now, &mut self.work) {
+            if pod.refresh(
+                self.issuer.as_mut(),
+                &self.objects,
+                &mut bundle_bytes,
+                now,
+                &mut self.work,
+            ) {
                 maps.push((pod.data_key.clone(), pod.merged_data.clone()));
             }
         }
@@ -214,11 +240,12 @@ impl Tokens {
 
 impl PodData {
     /// Renews the pod's data if it is due, and adds the effort to `work`. Does nothing if `work` has reached its limit.
-    /// Returns false if nothing has changed.
+    /// Returns false if nothing has changed. `all_bundle_bytes` is the sum of `bundle_bytes` of all pods.
     fn refresh(
         &mut self,
         issuer: Option<&mut TokenIssuer>,
         objects: &NodeObjects,
+        all_bundle_bytes: &mut usize,
         now: Timestamp,
         work: &mut usize,
     ) -> bool {
@@ -226,16 +253,15 @@ impl PodData {
             return false;
         }
         let mut has_changed = false;
-        if let Some(reads) = self
-            .reads
-            .as_ref()
-            .filter(|_| self.cluster_objects.is_none())
+        let others_bytes = all_bundle_bytes.saturating_sub(self.bundle_bytes);
+        if let Some(reads) = self.reads.as_ref().filter(|_| self.is_outdated)
+            && (others_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
         {
-            let found = objects.find(reads);
-            let bytes: usize = found.values().map(|value| value.0.len()).sum();
-            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_TOKEN;
-            self.cluster_objects = Some(found);
-            has_changed = true;
+            let (found, bytes) = objects.find(reads);
+            *work += bytes / BYTES_PER_TOKEN;
+            (self.cluster_objects, self.bundle_bytes) = (Some(found), bytes);
+            *all_bundle_bytes = others_bytes + bytes;
+            (self.is_outdated, has_changed) = (false, true);
         }
         let secret = issuer
             .as_ref()
@@ -258,6 +284,10 @@ impl PodData {
 
     /// Merges all of the pod's data into one map. Returns false if the map has not changed.
     pub(super) fn merge_data(&mut self) -> bool {
+        if self.reads.is_some() && self.cluster_objects.is_none() {
+            // The pod waits for its bundles. Without them, an optional source would become an empty file.
+            return false;
+        }
         let cluster_objects = self.cluster_objects.iter().flatten();
         let cluster_objects = cluster_objects.map(|(key, value)| (key.clone(), value.clone()));
         let cluster_objects =
@@ -446,6 +476,8 @@ mod tests {
             is_requested: false,
             reads: None,
             cluster_objects: None,
+            is_outdated: true,
+            bundle_bytes: 0,
             certificates: BTreeMap::new(),
             merged_data: None,
         };
