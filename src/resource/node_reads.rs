@@ -77,6 +77,11 @@ impl NodeReads {
         (class.is_some() || !bundles.is_empty()).then_some(Self { class, bundles })
     }
 
+    /// The number of volume sources for which bundles are searched.
+    pub fn source_count(&self) -> usize {
+        self.bundles.len()
+    }
+
     /// Whether the pod has a source that can select a bundle.
     pub fn has_bundles(&self) -> bool {
         let mut names = self

@@ -44,6 +44,8 @@ const RETRY_DELAY_SECONDS: i64 = 60;
 /// How much work may be done for all pods between two checks. The other pods wait for the next check. The unit is one
 /// signed token, which takes about 0.3 ms.
 const WORK_PER_CHECK_MAX: usize = 256;
+/// The work of searching the ClusterTrustBundles for one volume source, in signed tokens.
+const WORK_PER_SOURCE: usize = 4;
 /// Copying this many bytes of certificates takes as long as signing one token.
 const BYTES_PER_TOKEN: usize = 16 << 10;
 
@@ -258,7 +260,7 @@ impl PodData {
             && (others_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
         {
             let (found, bytes) = objects.find(reads);
-            *work += bytes / BYTES_PER_TOKEN;
+            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_TOKEN;
             (self.cluster_objects, self.bundle_bytes) = (Some(found), bytes);
             *all_bundle_bytes = others_bytes + bytes;
             (self.is_outdated, has_changed) = (false, true);
