@@ -20,6 +20,7 @@ use super::metrics::{Metrics, refused_flows};
 use super::policy_cache::PolicyCache;
 use super::state::State;
 use crate::actors::protocol::messages::{Consistency, Read, Submit, Subscription, Watch};
+use crate::resource::bound_objects::BoundMetadata;
 use crate::resource::plan::may_need_webhooks;
 use crate::resource::{Reply, Request, Status};
 use crate::store::{Revision, View};
@@ -60,6 +61,8 @@ pub(super) struct Context {
     pub(super) extension_discovery: ExtensionDiscovery,
     /// The cached RBAC policy and flow control configuration.
     pub(super) rights: PolicyCache,
+    /// The cached metadata of large objects that tokens are bound to.
+    pub(super) bound_metadata: BoundMetadata,
 }
 
 impl Context {
@@ -79,6 +82,7 @@ impl Context {
             documents: Documents::default(),
             custom_discovery: CustomDiscovery::default(),
             calls: Calls::default(),
+            bound_metadata: BoundMetadata::default(),
             extension_discovery: ExtensionDiscovery::default(),
         }
     }
@@ -151,6 +155,9 @@ impl Context {
         needs: &WriteNeeds,
     ) -> Result<Reply, Status> {
         let view = self.view(Consistency::AtLeast(0)).await?;
+        let stored = needs.key.as_deref().and_then(|key| view.get(key));
+        let stored_bytes = stored.map_or(0, |record| record.value.len());
+        let _copies = self.answers.hold_copies(stored_bytes)?;
         if may_need_webhooks(&view, &request) {
             drop((view, permits));
             let admission = &self.state.admission;
@@ -195,6 +202,8 @@ pub(super) struct WriteNeeds {
     pub(super) flow: Flow,
     pub(super) deletes_collection: bool,
     pub(super) has_large_body: bool,
+    /// The key of the object that the request names.
+    pub(super) key: Option<String>,
 }
 
 /// The seat and permits that a write holds.

@@ -58,7 +58,7 @@ impl Context {
         }
         let view = self.view(Consistency::AtLeast(0)).await;
         let view = view.map_err(|status| status.message)?;
-        let user = claims.user(&view, self.wall())?;
+        let user = claims.user(&view, &self.bound_metadata, self.wall())?;
         Ok((user, audiences, Some(claims)))
     }
 
@@ -106,7 +106,7 @@ pub(super) async fn issue(call: &Call, body: &CompleteBody) -> Result<HttpRespon
         json!({"token": keys.sign(&text), "expirationTimestamp": time::text(expires_at)});
     Ok(HttpResponse::build(StatusCode::CREATED)
         .content_type("application/json")
-        .body(request.to_string()))
+        .body(call.context.answers.keep(request.to_string())?))
 }
 
 /// The status of a `TokenReview`.

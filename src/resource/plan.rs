@@ -49,6 +49,7 @@ mod policies;
 mod priority;
 mod read_by_all;
 mod registration;
+mod related;
 mod resize;
 mod runtime_class;
 mod subresource_steps;
@@ -165,6 +166,7 @@ fn plan_once(
         first_revision,
         questions,
         needs_webhook_call: Cell::new(false),
+        copies: webhooks::Copies::default(),
         steps: Steps::for_objects(match &request.verb {
             // Deleting a collection gets ten times the evaluation budget of one object, however many objects it has.
             Verb::DeleteCollection { .. } => 10,
@@ -221,6 +223,8 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     let body_bytes = match &request.verb {
         // A few bytes of patch can copy an object many times.
         Verb::Patch(PatchType::Json, patch) if has_copy_or_move(patch) => COLLECTION_WORK_BYTES,
+        // An eviction reads all PodDisruptionBudgets of its namespace.
+        _ if request.subresource.as_deref() == Some("eviction") => COLLECTION_WORK_BYTES,
         Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => min_encoded_bytes(body),
         Verb::Delete(_) | Verb::Connect(_) => 0,
         Verb::DeleteCollection { .. } => COLLECTION_WORK_BYTES,
@@ -238,35 +242,25 @@ pub fn work_bytes(view: &View, request: &Request) -> usize {
     // Writing a Namespace may change its PodSecurity level, which is then checked against all pods of the namespace.
     let is_long = is_custom
         || needs_cel_evaluation
+        // The object is copied for each webhook, and each answer may be large.
+        || request.options.heard.is_some()
+        || resource.group == super::webhook::GROUP
         || ["customresourcedefinitions", "namespaces"].contains(&&*resource.plural);
     let stored_bytes = kind.zip(request.name.as_deref()).and_then(|(kind, name)| {
         let key = kind.row().key(request.namespace.as_deref(), name);
         let record = view.get(&key)?;
         Some(record.value.len())
     });
-    // Authorizing these requests reads all roles and bindings.
+    // Authorizing these requests reads the roles and bindings of the cluster and of the namespace.
     let may_create = request.name.is_some() && stored_bytes.is_none();
-    let reads_roles = !request.groups.is_empty()
-        && (may_create || resource.group == rbac::GROUP || resource.plural == "services");
+    let is_checked_by_planner = [rbac::GROUP, "certificates.k8s.io"].contains(&&*resource.group)
+        || resource.plural == "services";
+    let reads_roles = !request.groups.is_empty() && (may_create || is_checked_by_planner);
     if is_long || reads_roles {
         return COLLECTION_WORK_BYTES;
     }
-    let bytes = body_bytes + stored_bytes.unwrap_or(0) + admission_bytes(view, request);
+    let bytes = body_bytes + stored_bytes.unwrap_or(0) + related::work_bytes(view, request);
     bytes + bytes * count_shifts(&request.verb) / SHIFTS_PER_PLAN
-}
-
-/// The total size of the quotas and LimitRanges in the request's namespace. Each write in the namespace reads them.
-fn admission_bytes(view: &View, request: &Request) -> usize {
-    let Some(namespace) = &request.namespace else {
-        return 0;
-    };
-    let kinds = ["limitranges", "resourcequotas"].into_iter();
-    let lengths = kinds.map(|kind| {
-        let prefix = format!("{kind}/{namespace}/");
-        let records = view.range(&prefix);
-        records.map(|(_, record)| record.value.len()).sum::<usize>()
-    });
-    lengths.sum()
 }
 
 /// How many operations of a JSON patch insert into a list or remove from it. Each shifts all elements that follow.
@@ -329,6 +323,7 @@ struct Context<'a> {
     questions: &'a RefCell<Vec<Question>>,
     /// Whether a webhook must be called, but the request has no `options.heard` to hold the webhook's answer.
     needs_webhook_call: Cell<bool>,
+    copies: webhooks::Copies,
     /// The remaining evaluation budget for policies and match conditions.
     steps: Steps,
     /// The webhooks' warnings for the client.
@@ -491,7 +486,9 @@ impl<'a> Context<'a> {
             }
             None => validate::check_lengths(object, causes),
         }
-        (rules.validate)(object, causes);
+        if read_by_all::check_expressions(self, object, before, causes) {
+            (rules.validate)(object, causes);
+        }
         read_by_all::check(self, object, before, causes);
     }
 

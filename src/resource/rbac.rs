@@ -190,6 +190,18 @@ impl Rule {
         [resources, paths]
     }
 
+    /// The strings of all lists of the rule.
+    pub fn strings(&self) -> impl Iterator<Item = &String> {
+        let lists = [
+            &self.verbs,
+            &self.api_groups,
+            &self.resources,
+            &self.resource_names,
+            &self.urls,
+        ];
+        lists.into_iter().flatten()
+    }
+
     /// Whether the rule allows the access.
     pub fn allows(&self, access: &Access<'_>) -> bool {
         if !contains_or_wildcard(&self.verbs, access.verb) {
@@ -298,20 +310,32 @@ pub struct Grant<'a> {
 impl Policy {
     /// Builds the policy from all roles and bindings in a view of the store.
     pub fn of(view: &View) -> Self {
-        let mut policy = Self::default();
-        for kind in [
-            "clusterrolebindings",
-            "clusterroles",
-            "rolebindings",
-            "roles",
-        ] {
-            let prefix = format!("{kind}.{GROUP}/");
-            for (key, record) in view.range(&prefix) {
-                policy.update(key, Some(&record.value));
-            }
-        }
+        let mut policy = Self::in_namespace(view, "");
+        policy.load(view, ["rolebindings", "roles"], "");
         policy.update(REVOKED, view.get(REVOKED).map(|record| &*record.value));
         policy
+    }
+
+    /// Builds a policy that can only check accesses in one namespace, and cluster-wide accesses. It has no revocations.
+    pub fn in_namespace(view: &View, namespace: &str) -> Self {
+        let mut policy = Self::default();
+        policy.load(view, ["clusterrolebindings", "clusterroles"], "");
+        policy.add_namespace(view, namespace);
+        policy
+    }
+
+    fn add_namespace(&mut self, view: &View, namespace: &str) {
+        self.load(view, ["rolebindings", "roles"], &format!("{namespace}/"));
+    }
+
+    /// Reads the objects of these kinds whose `<namespace>/<name>` begins with `start`.
+    fn load(&mut self, view: &View, kinds: [&str; 2], start: &str) {
+        for kind in kinds {
+            let prefix = format!("{kind}.{GROUP}/{start}");
+            for (key, record) in view.range(&prefix) {
+                self.update(key, Some(&record.value));
+            }
+        }
     }
 
     /// Updates the policy after the object with this store key has changed. `value` is `None` if the object was
@@ -376,6 +400,29 @@ impl Policy {
         self.bindings.insert(key, binding);
     }
 
+    /// The sets of bindings that name a user or one of the user's groups. A review may repeat a group thousands of
+    /// times, so each group counts once.
+    fn binding_sets<'a>(&'a self, user: &'a User) -> impl Iterator<Item = &'a BTreeSet<ObjectKey>> {
+        let mut seen = BTreeSet::new();
+        let groups = user.groups.iter().filter(move |group| seen.insert(*group));
+        let of_groups = groups.filter_map(move |group| self.groups.get(group));
+        self.users.get(&user.name).into_iter().chain(of_groups)
+    }
+
+    /// A user's ClusterRoleBindings, and the user's RoleBindings in one namespace. A key may be repeated.
+    fn bindings_of<'a>(
+        &'a self,
+        user: &'a User,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = &'a ObjectKey> {
+        let start = ObjectKey::new(namespace, "");
+        self.binding_sets(user).flat_map(move |keys| {
+            let cluster_wide = keys.iter().take_while(|key| key.namespace.is_empty());
+            let local = keys.range::<ObjectKey, _>(&start..);
+            cluster_wide.chain(local.take_while(move |key| key.namespace == namespace))
+        })
+    }
+
     /// The rules that apply to a user in a namespace. If `namespace` is "", returns the cluster-wide rules.
     ///
     /// The rules of a role are returned only once, even if a thousand bindings grant the role. Otherwise a user who may
@@ -385,17 +432,11 @@ impl Policy {
         user: &'a User,
         namespace: &'a str,
     ) -> impl Iterator<Item = Grant<'a>> {
-        let group_bindings = user
-            .groups
-            .iter()
-            .filter_map(|group| self.groups.get(group));
-        let bindings = self.users.get(&user.name).into_iter().chain(group_bindings);
-        let mut seen = BTreeSet::new();
-        bindings
-            .flatten()
-            .filter(move |key| key.namespace.is_empty() || key.namespace == namespace)
+        let (mut seen_bindings, mut seen_roles) = (BTreeSet::new(), BTreeSet::new());
+        self.bindings_of(user, namespace)
+            .filter(move |key| seen_bindings.insert(*key))
             .filter_map(|key| Some((key, &self.bindings.get(key)?.role)))
-            .filter(move |(_, role)| seen.insert(*role))
+            .filter(move |(_, role)| seen_roles.insert(*role))
             .flat_map(|(binding, role)| {
                 let rules = self.roles.get(role).into_iter().flatten();
                 rules.map(move |rule| Grant {
@@ -417,6 +458,30 @@ impl Policy {
     /// Whether a user may do something.
     pub fn allows(&self, user: &User, access: &Access<'_>) -> bool {
         user.is_master() || self.grant(user, access).is_some()
+    }
+
+    /// Like [`Self::allows`], for a check that is repeated. `binding` keeps the binding that allowed the access. If it
+    /// still does, no other role is read.
+    pub fn allows_again(
+        &self,
+        user: &User,
+        access: &Access<'_>,
+        binding: &mut Option<ObjectKey>,
+    ) -> bool {
+        let still_allows = |key: &ObjectKey| {
+            let rules = self
+                .bindings
+                .get(key)
+                .and_then(|binding| self.roles.get(&binding.role));
+            (key.namespace.is_empty() || key.namespace == access.namespace())
+                && self.binding_sets(user).any(|keys| keys.contains(key))
+                && rules.into_iter().flatten().any(|rule| rule.allows(access))
+        };
+        if user.is_master() || binding.as_ref().is_some_and(still_allows) {
+            return true;
+        }
+        *binding = self.grant(user, access).map(|grant| grant.binding.clone());
+        binding.is_some()
     }
 
     /// Whether a user's certificates are revoked.

@@ -28,7 +28,7 @@ use crate::actors::replica::{Objects, Replica};
 use crate::control::{EventSource, Level, event};
 use crate::resource::cache::ingresses::is_ours;
 use crate::resource::{ObjectKey, PatchType, Request, ResourceName, Status, Verb, Writer};
-use crate::store::{Revision, View};
+use crate::store::{Record, Revision, View};
 use order::{Issued, OrderError};
 
 /// How often the leader looks for certificates that must be ordered or renewed.
@@ -71,6 +71,15 @@ struct DueCertificate {
     is_renewal: bool,
 }
 
+fn challenges_record(view: &View) -> Option<&Record> {
+    view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}"))
+}
+
+/// The revision that [`challenges`] returns. This function does not parse the responses.
+pub(super) fn challenges_revision(view: &View) -> Revision {
+    challenges_record(view).map_or(0, |record| record.mod_revision)
+}
+
 /// The responses to the ACME server's challenges, by token, and the revision at which they were written.
 pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
     #[derive(Deserialize)]
@@ -78,7 +87,7 @@ pub(super) fn challenges(view: &View) -> (Revision, BTreeMap<String, String>) {
         #[serde(default)]
         data: BTreeMap<String, String>,
     }
-    let Some(record) = view.get(&format!("configmaps/{NAMESPACE}/{CHALLENGES_CONFIG_MAP}")) else {
+    let Some(record) = challenges_record(view) else {
         return (0, BTreeMap::new());
     };
     let tokens = serde_json::from_slice(&record.value).unwrap_or(Tokens {
@@ -177,7 +186,7 @@ impl Certifier {
             let Some(view) = newest_view.as_ref().filter(|_| leads) else {
                 continue;
             };
-            if let Some(next) = self.next_due(view) {
+            if let Some(next) = self.next_due(view).await {
                 self.order(next, view).await;
             }
             // Give the replica time to apply the writes before the next check.
@@ -185,7 +194,8 @@ impl Certifier {
         }
     }
 
-    fn next_due(&mut self, view: &View) -> Option<DueCertificate> {
+    /// Finds the next certificate to order. Ingresses may name a million hosts, so this uses another thread.
+    async fn next_due(&mut self, view: &View) -> Option<DueCertificate> {
         let find_class = |class: &str| {
             let class = self.classes.get(&ObjectKey::new("", class));
             class.map(AsRef::as_ref)
@@ -194,17 +204,28 @@ impl Certifier {
             .ingresses
             .iter()
             .filter(|(_, ingress)| is_ours(ingress, find_class));
-        let served = served.map(|(key, ingress)| (key, &**ingress));
-        let due = due_certificates(served, view, self.deps.clock.wall());
-        self.backoffs
-            .retain(|secret, _| due.iter().any(|due| due.secret == *secret));
-        let now = Instant::now();
-        let is_backoff_over = |due: &DueCertificate| {
-            self.backoffs
-                .get(&due.secret)
-                .is_none_or(|(_, at)| *at <= now)
+        let served = served.map(|(key, ingress)| (key.clone(), ingress.clone()));
+        let served: Vec<_> = served.collect();
+        let (view, wall, now) = (view.clone(), self.deps.clock.wall(), Instant::now());
+        let mut backoffs = self.backoffs.clone();
+        let search = move || {
+            let ingresses = served.iter().map(|(key, ingress)| (key, &**ingress));
+            let due = due_certificates(ingresses, &view, wall);
+            let due_secrets: BTreeSet<_> = due.iter().map(|due| due.secret.clone()).collect();
+            backoffs.retain(|secret, _| due_secrets.contains(secret));
+            let is_backoff_over =
+                |due: &DueCertificate| backoffs.get(&due.secret).is_none_or(|(_, at)| *at <= now);
+            let next = due.into_iter().find(is_backoff_over);
+            (next, backoffs)
         };
-        due.into_iter().find(is_backoff_over)
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "no simulation orders certificates"
+        )]
+        let found = tokio::task::spawn_blocking(search).await;
+        let (next, backoffs) = found.ok()?;
+        self.backoffs = backoffs;
+        next
     }
 
     async fn order(&mut self, due: DueCertificate, view: &View) {

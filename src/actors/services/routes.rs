@@ -19,6 +19,9 @@ use crate::resource::cache::SERVICE_NAME;
 /// Service, in memory and in the kernel, and all lists count. For example, a Service with ten ports may have about five
 /// thousand pods. Pods beyond the limit get no connections, and the node reports a warning.
 const BACKENDS_MAX: usize = 200_000;
+/// The number of backends that a Service may have for each endpoint in its slices, even if the node has no backends
+/// free. That is enough for a Service with five ports, and the memory stays proportional to the stored objects.
+const BACKENDS_PER_ENDPOINT_MIN: usize = 16;
 /// The value of `clusterIP` for a Service without an address.
 pub(super) const HEADLESS: &str = "None";
 
@@ -61,6 +64,11 @@ impl Slice {
         }
     }
 
+    /// The number of endpoints.
+    pub(super) fn endpoint_count(&self) -> usize {
+        self.endpoints.as_ref().map_or(0, Vec::len)
+    }
+
     /// The name of the Service that this slice belongs to. The Service is in the same namespace.
     pub(super) fn service(&self) -> Option<&str> {
         self.metadata.labels.get(SERVICE_NAME).map(String::as_str)
@@ -75,11 +83,35 @@ pub(super) struct NodeLocation {
     /// The zone, if the node has one.
     pub(super) zone: Option<String>,
     /// The addresses and ports on which the cluster's own processes listen. A Service may not use these as external
-    /// addresses, because the processes could then no longer reach each other.
-    pub(super) reserved: BTreeSet<(IpAddr, u16)>,
+    /// addresses, because the processes could then no longer reach each other. The value counts how often Nodes list the
+    /// address and port, and is never 0.
+    pub(super) reserved: BTreeMap<(IpAddr, u16), usize>,
 }
 
 impl NodeLocation {
+    /// Replaces the reserved addresses of one Node. Returns whether an address became reserved or free.
+    pub(super) fn replace_reserved(
+        &mut self,
+        old: &[(IpAddr, u16)],
+        new: &[(IpAddr, u16)],
+    ) -> bool {
+        let mut has_changed = false;
+        for address in new {
+            let count = self.reserved.entry(*address).or_default();
+            has_changed |= *count == 0;
+            *count += 1;
+        }
+        for address in old {
+            let count = self.reserved.entry(*address).or_default();
+            *count = count.saturating_sub(1);
+            if *count == 0 {
+                self.reserved.remove(address);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+
     /// Whether an endpoint is on this machine.
     fn is_local(&self, endpoint: &Endpoint) -> bool {
         let node = endpoint.node_name.as_ref();
@@ -95,11 +127,17 @@ pub(super) struct Routes {
     /// The addresses that the cluster allocated to the Service. External addresses are not allocated, only requested.
     pub(super) cluster_ips: BTreeSet<IpAddr>,
     pub(super) name: Option<DnsService>,
-    /// The number of endpoints that get no connections because the Service exceeds [`BACKENDS_MAX`].
+    /// The number of endpoints that get no connections because the Service has too many backends.
     pub(super) left_out: usize,
 }
 
 impl Routes {
+    /// The number of backends in all bindings.
+    pub(super) fn backend_count(&self) -> usize {
+        let lists = self.bindings.values();
+        lists.map(|backends| backends.endpoints.len()).sum()
+    }
+
     /// Whether the binding's address is not a cluster IP of this Service. Another Service may then take precedence.
     pub(super) fn is_only_requested(&self, binding: Binding) -> bool {
         binding
@@ -108,8 +146,14 @@ impl Routes {
     }
 }
 
-/// Computes the routes of a Service for the node at `location`.
-pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocation) -> Routes {
+/// Computes the routes of a Service for the node at `location`. `free_backends` is the number of backends that the
+/// other Services have left.
+pub(super) fn routes(
+    service: &Service,
+    slices: &[&Slice],
+    location: &NodeLocation,
+    free_backends: usize,
+) -> Routes {
     let spec = &service.spec;
     if spec.type_.as_deref() == Some("ExternalName") {
         let target = spec.external_name.clone();
@@ -132,10 +176,13 @@ pub(super) fn routes(service: &Service, slices: &[&Slice], location: &NodeLocati
     let (cluster_ips_max, node_ports) = (2, 1);
     let addresses_max = cluster_ips_max + outside_addresses(service).count() + node_ports;
     let list_count = addresses_max * spec.ports.iter().flatten().count().max(1);
+    let listed: usize = slices.iter().copied().map(Slice::endpoint_count).sum();
+    let backends_max = free_backends.max(listed * BACKENDS_PER_ENDPOINT_MIN);
+    let list_length_max = (backends_max.min(BACKENDS_MAX) / list_count).max(1);
     for family in families(spec) {
         let mut slices = slices.clone();
         slices.retain(|slice| slice.family() == Some(family));
-        let (groups, excess) = endpoint_groups(&slices, BACKENDS_MAX / list_count, location);
+        let (groups, excess) = endpoint_groups(&slices, list_length_max, location);
         left_out += excess;
         let ports = spec.ports.iter().flatten();
         let family_bindings: BTreeMap<_, _> = ports
@@ -238,7 +285,7 @@ fn bindings_of(
     let internal = addresses(spec).map(|address| (Some(address), port.port, &internal_backends));
     let is_unreserved = |address: &IpAddr| {
         let port = u16::try_from(port.port).unwrap_or_default();
-        !location.reserved.contains(&(*address, port))
+        !location.reserved.contains_key(&(*address, port))
     };
     let external = outside_addresses(service)
         .filter(is_unreserved)
@@ -300,7 +347,9 @@ fn endpoint_groups<'a>(
             endpoints: with_addresses.collect(),
         }
     };
-    let groups = slices.iter().map(group).collect();
+    // Each port of the Service searches all groups. Without the empty groups, `max_endpoints` limits that work too.
+    let groups = slices.iter().map(group);
+    let groups = groups.filter(|group| !group.endpoints.is_empty()).collect();
     (groups, left_out)
 }
 
@@ -431,5 +480,20 @@ fn protocol(text: Option<&str>) -> Protocol {
         Some("UDP") => Protocol::Udp,
         Some("SCTP") => Protocol::Sctp,
         _ => Protocol::Tcp,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn slices_beyond_the_limit_are_not_searched_for_ports() {
+        let slice = json!({"addressType": "IPv4", "endpoints": [{"addresses": ["10.42.1.2"]}]});
+        let slice: Slice = serde_json::from_value(slice).unwrap();
+        let (groups, left_out) = endpoint_groups(&[&slice; 10], 3, &NodeLocation::default());
+        assert_eq!((groups.len(), left_out), (3, 7));
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::columns::Column;
 use super::conversion::Converter;
-use super::json_path::JsonPath;
+use super::cost;
 use super::rivals;
 use super::structure::{Schema, SchemaParser};
 use crate::resource::fnv;
@@ -49,25 +49,26 @@ pub struct Definition {
     fingerprint: OnceLock<u64>,
 }
 
-/// The memory that the regular expressions and rules of all schemas take, in bytes.
-static EXPRESSIONS_BYTES: AtomicUsize = AtomicUsize::new(0);
+static SCHEMAS_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// The memory that the regular expressions and CEL rules of all parsed schemas take, in bytes.
-pub(super) fn expressions_bytes() -> usize {
-    EXPRESSIONS_BYTES.load(Ordering::Relaxed)
+/// The memory that all parsed schemas and their definitions take, in bytes.
+pub(super) fn schemas_bytes() -> usize {
+    SCHEMAS_BYTES.load(Ordering::Relaxed)
 }
 
 /// The schema of each version.
 #[derive(Debug)]
 struct Schemas {
     all: Vec<Schema>,
-    /// The memory that their regular expressions and rules take.
+    /// The memory that they and the definition's JSON take.
     bytes: usize,
+    /// The most bytes that their defaults can add for each byte of a stored object.
+    growth: usize,
 }
 
 impl Drop for Schemas {
     fn drop(&mut self) {
-        EXPRESSIONS_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
+        SCHEMAS_BYTES.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -250,9 +251,11 @@ impl Definition {
         rivals::Names::new(names.map(String::as_str), short)
     }
 
-    /// The size of the definition's JSON, plus the memory of its regular expressions and CEL rules once they are parsed.
+    /// The size of the definition's JSON, plus the memory of its schemas once they are parsed.
     pub(super) fn bytes(&self) -> usize {
-        self.source.len() + self.schemas.get().map_or(0, |schemas| schemas.bytes)
+        self.schemas
+            .get()
+            .map_or(self.source.len(), |schemas| schemas.bytes)
     }
 
     /// Whether its schemas are already parsed.
@@ -289,19 +292,33 @@ impl Definition {
 
     /// The schema of each version.
     pub(super) fn schemas(&self) -> &[Schema] {
-        let schemas = self.schemas.get_or_init(|| {
+        &self.parsed_schemas().all
+    }
+
+    /// The most bytes that defaults can add for each byte of a stored object.
+    pub(super) fn growth(&self) -> usize {
+        self.parsed_schemas().growth
+    }
+
+    fn parsed_schemas(&self) -> &Schemas {
+        self.schemas.get_or_init(|| {
             let object: Value = serde_json::from_slice(&self.source).unwrap_or_default();
             let mut parser = SchemaParser::default();
             let schema = |at| {
                 let schema = &object["spec"]["versions"][at]["schema"]["openAPIV3Schema"];
                 parser.parse_root(schema, "")
             };
-            let all = (0..self.versions.len()).map(schema).collect();
-            let bytes = parser.patterns.bytes;
-            EXPRESSIONS_BYTES.fetch_add(bytes, Ordering::Relaxed);
-            Schemas { all, bytes }
-        });
-        &schemas.all
+            let mut all: Vec<Schema> = (0..self.versions.len()).map(schema).collect();
+            let growth = all
+                .iter_mut()
+                .map(cost::measure_defaults)
+                .max()
+                .unwrap_or(0);
+            let memory_bytes: usize = all.iter().map(cost::memory_bytes).sum();
+            let bytes = self.source.len() + parser.patterns.bytes + memory_bytes;
+            SCHEMAS_BYTES.fetch_add(bytes, Ordering::Relaxed);
+            Schemas { all, bytes, growth }
+        })
     }
 }
 
@@ -333,13 +350,13 @@ pub(in crate::resource) fn rank(version: &str) -> (u8, i64, i64, String) {
 impl Version {
     fn of(spec: VersionSpec, group: &str, kind: &str) -> Self {
         let column = |column: ColumnSpec| Column {
-            path: JsonPath::parse(&column.json_path).unwrap_or_default(),
             description: if column.description.is_empty() {
                 let path = &column.json_path;
                 format!("Custom resource definition column (in JSONPath format): {path}")
             } else {
                 column.description
             },
+            path: column.json_path,
             name: column.name,
             type_: column.type_,
             format: column.format,

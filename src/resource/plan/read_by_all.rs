@@ -1,17 +1,31 @@
 //! Limits the number and size of objects that are read while handling other requests.
 //!
-//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions. Each write in
-//! a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies against all pods.
+//! Every write reads all admission webhooks and policies. Discovery reads all CustomResourceDefinitions and
+//! APIServices. Each write in a namespace reads its quotas and LimitRanges. Every node matches the NetworkPolicies
+//! against all pods. Each write of a Service reads all ServiceCIDRs. A new pod, claim or Ingress reads all its classes
+//! to find the default. A permission check may read all ClusterRoles and their bindings, and all Roles and RoleBindings
+//! of one namespace.
 
 use serde_json::Value;
 
 use super::Context;
+use crate::resource::custom;
+use crate::resource::rbac;
 use crate::resource::validate::Causes;
-use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP};
+use crate::resource::webhook::{CACHED_OBJECTS_MAX, GROUP, expressions};
 
 /// The maximum number of CustomResourceDefinitions. For comparison, the operators for all large clouds together install
 /// two thousand.
 const DEFINITIONS_MAX: usize = 5_000;
+/// The maximum number of versions in all definitions. Building discovery takes about 10 KB of memory for each version.
+const VERSIONS_MAX: usize = 10_000;
+/// A definition may always have this many versions. So most writes need not read all definitions to count theirs.
+const VERSIONS_ALWAYS_ALLOWED: usize = 3;
+/// The maximum number of APIServices. Real clusters have up to some tens that point to other servers.
+const API_SERVICES_MAX: usize = 500;
+/// The maximum total size of the APIServices, in bytes. Each request for discovery decodes them on Raft's thread. One
+/// with a certificate authority takes 3 KB.
+const API_SERVICES_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of the webhook or policy objects of one kind, in bytes. A typical operator's objects take
 /// 10 KB. Reading the full 4 MiB blocks a shared thread for 0.2 s.
 const ADMISSION_BYTES_MAX: usize = 4 << 20;
@@ -20,6 +34,10 @@ const QUOTAS_MAX: usize = 100;
 /// The maximum total size of a namespace's ResourceQuotas, and also of its LimitRanges, in bytes. Writing an object
 /// rewrites every quota that counts the object.
 const QUOTAS_BYTES_MAX: usize = 128 << 10;
+/// The maximum number of PriorityClasses, and also of StorageClasses and of IngressClasses. Clusters have a few dozen.
+const CLASSES_MAX: usize = 1_000;
+/// The maximum total size of the classes of one kind, in bytes. Reading them takes up to 30 ms.
+const CLASSES_BYTES_MAX: usize = 1 << 20;
 /// The maximum number of NetworkPolicies in a namespace.
 const NETWORK_POLICIES_MAX: usize = 2_000;
 /// The maximum total size of a namespace's NetworkPolicies, in bytes. Each node keeps the policies decoded, which takes
@@ -31,16 +49,41 @@ const FLOW_CONTROL_OBJECTS_MAX: usize = 200;
 /// The maximum total size of the FlowSchemas, and also of the priority levels, in bytes. After each change, all these
 /// objects are read again on Raft's thread.
 const FLOW_CONTROL_BYTES_MAX: usize = 256 << 10;
+/// The maximum number of ClusterTrustBundles, and also of RuntimeClasses. A node searches them for each of its pods.
+const NODE_OBJECTS_MAX: usize = 500;
+/// The maximum total size of the ClusterTrustBundles, and also of the RuntimeClasses, in bytes. After each change, every
+/// node reads all these objects again on Raft's thread.
+const NODE_OBJECTS_BYTES_MAX: usize = 2 << 20;
+/// The maximum number of ServiceCIDRs. A write of a Service may search all their ranges for a free address.
+const SERVICE_CIDRS_MAX: usize = 100;
+/// The maximum total size of the ServiceCIDRs, in bytes. A typical one takes less than 1 KB.
+const SERVICE_CIDRS_BYTES_MAX: usize = 128 << 10;
+/// The maximum total size of the ClusterRoles, and also of the ClusterRoleBindings, in bytes. About ten thousand typical
+/// objects fit. Decoded rules take up to ten times this size in memory.
+const CLUSTER_RBAC_BYTES_MAX: usize = 8 << 20;
+/// The maximum total size of a namespace's Roles, and also of its RoleBindings, in bytes. About three thousand typical
+/// objects fit.
+const NAMESPACE_RBAC_BYTES_MAX: usize = 2 << 20;
 
 /// The limits for the request's kind: the number of objects, and their total size in bytes.
 fn limits(ctx: &Context<'_>) -> Option<(usize, usize)> {
-    match ctx.kind.kind {
+    match ctx.kind.built_in_kind() {
+        "APIService" => Some((API_SERVICES_MAX, API_SERVICES_BYTES_MAX)),
         "CustomResourceDefinition" => Some((DEFINITIONS_MAX, usize::MAX)),
         "LimitRange" | "ResourceQuota" => Some((QUOTAS_MAX, QUOTAS_BYTES_MAX)),
         "FlowSchema" | "PriorityLevelConfiguration" => {
             Some((FLOW_CONTROL_OBJECTS_MAX, FLOW_CONTROL_BYTES_MAX))
         }
+        "ClusterTrustBundle" | "RuntimeClass" => Some((NODE_OBJECTS_MAX, NODE_OBJECTS_BYTES_MAX)),
+        "IngressClass" | "PriorityClass" | "StorageClass" => Some((CLASSES_MAX, CLASSES_BYTES_MAX)),
+        "ClusterRole" | "ClusterRoleBinding" if ctx.kind.group == rbac::GROUP => {
+            Some((usize::MAX, CLUSTER_RBAC_BYTES_MAX))
+        }
+        "Role" | "RoleBinding" if ctx.kind.group == rbac::GROUP => {
+            Some((usize::MAX, NAMESPACE_RBAC_BYTES_MAX))
+        }
         "NetworkPolicy" => Some((NETWORK_POLICIES_MAX, NETWORK_POLICIES_BYTES_MAX)),
+        "ServiceCIDR" => Some((SERVICE_CIDRS_MAX, SERVICE_CIDRS_BYTES_MAX)),
         _ => (ctx.kind.group == GROUP).then_some((CACHED_OBJECTS_MAX, ADMISSION_BYTES_MAX)),
     }
 }
@@ -78,4 +121,48 @@ pub(super) fn check(
         );
         causes.forbidden("metadata.name", &why);
     }
+    if ctx.kind.built_in_kind() == "CustomResourceDefinition" {
+        check_versions(ctx, object, before, causes);
+    }
+}
+
+/// Adds an error if a definition gets more versions, and all definitions together would then have too many.
+fn check_versions(ctx: &Context<'_>, object: &Value, before: Option<&Value>, causes: &mut Causes) {
+    let count = |object: &Value| object["spec"]["versions"].as_array().map_or(0, Vec::len);
+    let name = object["metadata"]["name"].as_str().unwrap_or_default();
+    if count(object) > before.map_or(0, count).max(VERSIONS_ALWAYS_ALLOWED)
+        && count(object) + custom::count_other_versions(ctx.view, name) > VERSIONS_MAX
+    {
+        let why = format!(
+            "all definitions of this cluster together may have at most {VERSIONS_MAX} versions"
+        );
+        causes.forbidden("spec.versions", &why);
+    }
+}
+
+/// Whether the expressions of a webhook configuration or a policy fit into the memory limit of their kind. If not, adds
+/// an error. This check runs before validation, because validation parses all expressions.
+pub(super) fn check_expressions(
+    ctx: &Context<'_>,
+    object: &Value,
+    before: Option<&Value>,
+    causes: &mut Causes,
+) -> bool {
+    if ctx.kind.group != GROUP {
+        return true;
+    }
+    let (new_bytes, old_bytes) = (
+        expressions::bytes(object),
+        before.map_or(0, expressions::bytes),
+    );
+    let total_bytes = expressions::stored_bytes(ctx.view, &ctx.kind.key_prefix(None));
+    let (plural, bytes_max) = (ctx.kind.plural, expressions::BYTES_MAX);
+    let fits = new_bytes <= old_bytes || total_bytes + new_bytes <= bytes_max + old_bytes;
+    if !fits {
+        let why = format!(
+            "the parsed expressions of all {plural} together may take at most {bytes_max} bytes of memory"
+        );
+        causes.forbidden("metadata.name", &why);
+    }
+    fits
 }

@@ -4,6 +4,8 @@
 //! webhooks; all other keys are written meanwhile. Status updates and Events skip admission, because no user requested
 //! them.
 
+use std::mem::{Discriminant, discriminant};
+
 use actix::prelude::*;
 use futures::stream::{self, StreamExt};
 use tokio::sync::watch;
@@ -16,7 +18,8 @@ use crate::actors::protocol::errors::stopping;
 use crate::actors::protocol::messages::{SUBMIT_REQUESTS_MAX, Submit};
 use crate::actors::raft::cluster_view::ClusterView;
 use crate::resource::plan::may_need_webhooks;
-use crate::resource::{Reply, Request, Status};
+use crate::resource::schema::json::memory_bytes;
+use crate::resource::{Reply, Request, ResourceName, Status, Verb};
 use crate::store::View;
 
 /// The maximum number of keys that wait for webhooks at once. Further keys are retried after [`RETRY_DELAY`].
@@ -24,6 +27,55 @@ const ADMITTING_KEYS_MAX: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of writes of one key that go through webhooks concurrently.
 const CONCURRENT_WRITES_MAX: usize = 8;
+
+/// The memory for all writes that wait for webhooks, in bytes. One key may add 16 MiB, and may wait for minutes.
+const ADMITTING_BYTES_MAX: usize = 64 << 20;
+/// Each key may use this many bytes beyond [`ADMITTING_BYTES_MAX`], so that a slow webhook does not stop other keys.
+const KEY_BYTES_MIN: usize = ADMITTING_BYTES_MAX / ADMITTING_KEYS_MAX;
+
+/// Counts the writes that wait for webhooks.
+#[derive(Default)]
+pub(super) struct Admitting {
+    keys: usize,
+    bytes: usize,
+}
+
+impl Admitting {
+    /// Counts the first writes of a key that fit into the limits, and drops the others. Returns the bytes that were
+    /// counted, or `None` if no write fits.
+    fn add(&mut self, requests: &mut Vec<Request>) -> Option<usize> {
+        if self.keys >= ADMITTING_KEYS_MAX {
+            return None;
+        }
+        let free_bytes = ADMITTING_BYTES_MAX.saturating_sub(self.bytes);
+        let (mut count, mut bytes) = (0, 0);
+        for request in &*requests {
+            let request_bytes = match &request.verb {
+                Verb::Create(body) | Verb::Update(body) | Verb::Patch(_, body) => {
+                    memory_bytes(body)
+                }
+                _ => 0,
+            };
+            if bytes + request_bytes > free_bytes.max(KEY_BYTES_MIN) {
+                break;
+            }
+            count += 1;
+            bytes += request_bytes;
+        }
+        if count == 0 {
+            return None;
+        }
+        requests.truncate(count);
+        self.keys += 1;
+        self.bytes += bytes;
+        Some(bytes)
+    }
+
+    fn remove(&mut self, bytes: usize) {
+        self.keys -= 1;
+        self.bytes -= bytes;
+    }
+}
 
 /// Sends writes through the admission webhooks.
 #[derive(Clone)]
@@ -47,17 +99,19 @@ struct Submitted {
 struct Admitted {
     leadership: u64,
     writes: KeyWrites,
+    /// The result of [`Admitting::add`] for these writes.
+    bytes: usize,
     replies: Vec<Result<Reply, Status>>,
 }
 
 impl AdmissionClient {
     /// Returns a view of the store if a webhook applies to any of these writes.
-    fn view_if_needed(&self, requests: &[Request]) -> Option<View> {
+    fn view_if_needed(&self, requests: &[Request], needs: &mut Needs) -> Option<View> {
         let cluster_view = self.cluster_view.borrow();
         let view = &cluster_view.as_ref()?.view;
         let is_needed = requests
             .iter()
-            .any(|request| needs_admission(view, request));
+            .any(|request| needs.admission(view, request));
         is_needed.then(|| view.clone())
     }
 
@@ -68,9 +122,9 @@ impl AdmissionClient {
         requests: Vec<Request>,
         submit: Recipient<Submit>,
     ) -> Vec<Result<Reply, Status>> {
-        let all = requests.into_iter().enumerate();
+        let (all, mut needs) = (requests.into_iter().enumerate(), Needs::default());
         let (with_webhooks, direct): (Vec<_>, Vec<_>) =
-            all.partition(|(_, request)| needs_admission(&view, request));
+            all.partition(|(_, request)| needs.admission(&view, request));
         let (positions, direct): (Vec<usize>, Vec<Request>) = direct.into_iter().unzip();
         let mut replies = Vec::new();
         if !direct.is_empty() {
@@ -93,8 +147,26 @@ impl AdmissionClient {
     }
 }
 
-fn needs_admission(view: &View, request: &Request) -> bool {
-    request.subresource.is_none() && may_need_webhooks(view, request)
+/// Remembers which resources and verbs need admission, while the view does not change. One round may have thousands of
+/// writes, and a cluster may have thousands of webhooks.
+#[derive(Default)]
+struct Needs(Vec<(ResourceName, Discriminant<Verb>, bool)>);
+
+impl Needs {
+    /// Whether a controller's write needs admission.
+    fn admission(&mut self, view: &View, request: &Request) -> bool {
+        if request.subresource.is_some() {
+            return false;
+        }
+        let verb = discriminant(&request.verb);
+        let mut known = self.0.iter();
+        if let Some(found) = known.find(|one| one.0 == request.resource && one.1 == verb) {
+            return found.2;
+        }
+        let is_needed = may_need_webhooks(view, request);
+        self.0.push((request.resource.clone(), verb, is_needed));
+        is_needed
+    }
 }
 
 impl ControllerHost {
@@ -115,20 +187,21 @@ impl ControllerHost {
     /// Submits the writes of one key if a webhook applies to them. Otherwise returns the writes to the caller.
     fn admit(
         &mut self,
-        writes: KeyWrites,
+        mut writes: KeyWrites,
         batch: &mut Batch,
+        needs: &mut Needs,
         ctx: &mut Context<Self>,
     ) -> Option<KeyWrites> {
         let start = batch.requests.len() - writes.requests;
         let client_and_view = self.admission.as_ref().and_then(|client| {
-            let view = client.view_if_needed(&batch.requests[start..])?;
+            let view = client.view_if_needed(&batch.requests[start..], needs)?;
             Some((client.clone(), view))
         });
         let (Some((client, view)), Some(leading)) = (client_and_view, &mut self.leading) else {
             return Some(writes);
         };
-        let requests = batch.requests.split_off(start);
-        if leading.admitting_keys >= ADMITTING_KEYS_MAX {
+        let mut requests = batch.requests.split_off(start);
+        let Some(bytes) = leading.admitting.add(&mut requests) else {
             let (now, queue) = (
                 self.clock.now(),
                 &mut leading.queues[writes.work.controller],
@@ -136,14 +209,16 @@ impl ControllerHost {
             queue.add_at(writes.work.key.clone(), now + RETRY_DELAY);
             leading.finish(writes.work, now);
             return None;
-        }
-        leading.admitting_keys += 1;
+        };
+        writes.is_truncated |= requests.len() < writes.requests;
+        writes.requests = requests.len();
         let (leadership, me, submit) = (self.leadership, ctx.address(), self.submit.clone());
         let write = async move {
             let replies = client.write(view, requests, submit).await;
             me.do_send(Admitted {
                 leadership,
                 writes,
+                bytes,
                 replies,
             });
         };
@@ -183,12 +258,12 @@ impl Handler<RoundEnded> for ControllerHost {
         };
         leading.reconciling = false;
         leading.leftover_keys = message.leftover_keys;
-        let mut batch = Batch::default();
+        let (mut batch, mut needs) = (Batch::default(), Needs::default());
         for reconciled in message.done {
             let Some(writes) = self.on_reconciled(reconciled, &mut batch) else {
                 continue;
             };
-            let Some(writes) = self.admit(writes, &mut batch, ctx) else {
+            let Some(writes) = self.admit(writes, &mut batch, &mut needs, ctx) else {
                 continue;
             };
             batch.keys.push(writes);
@@ -227,9 +302,50 @@ impl Handler<Admitted> for ControllerHost {
         let Some(leading) = self.state_of(message.leadership) else {
             return;
         };
-        leading.admitting_keys -= 1;
+        leading.admitting.remove(message.bytes);
         let now = self.clock.now();
         self.on_replies(message.writes, &message.replies, now);
         self.turn(ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::resource::{Options, Writer};
+
+    #[test]
+    fn the_writes_that_wait_for_webhooks_take_limited_memory() {
+        let (writer, pods) = (Writer { user: "u" }, ResourceName::new("", "v1", "pods"));
+        let request = writer.create(pods, "default", json!("x".repeat(100_000)));
+        let (mut admitting, mut counts) = (Admitting::default(), Vec::new());
+        for _ in 0..10 {
+            let mut requests = vec![request.clone(); 160];
+            admitting.add(&mut requests).unwrap();
+            counts.push(requests.len());
+        }
+        assert_eq!((counts[0], counts[9]), (160, 2));
+        assert!(admitting.bytes < 2 * ADMITTING_BYTES_MAX);
+    }
+
+    #[test]
+    fn webhooks_are_searched_once_for_each_resource_and_verb() {
+        let (mut needs, view) = (Needs::default(), View::default());
+        for verb in [Verb::Create, Verb::Update, Verb::Create] {
+            let request = Request {
+                resource: ResourceName::new("", "v1", "pods"),
+                namespace: None,
+                name: None,
+                subresource: None,
+                verb: verb(Value::Null),
+                options: Options::default(),
+                user: String::new(),
+                groups: Vec::new(),
+            };
+            assert!(!needs.admission(&view, &request));
+        }
+        assert_eq!(needs.0.len(), 2);
     }
 }

@@ -41,8 +41,20 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay before requesting tokens again, if the leader signed them with a cluster secret that is being replaced.
 const RETRY_DELAY_SECONDS: i64 = 60;
 
+/// How much work may be done for all pods between two checks. The other pods wait for the next check. The unit is one
+/// signed token, which takes about 0.3 ms.
+const WORK_PER_CHECK_MAX: usize = 256;
+/// The work of searching the ClusterTrustBundles for one volume source, in signed tokens.
+const WORK_PER_SOURCE: usize = 4;
+/// Copying this many bytes of certificates takes as long as signing one token.
+const BYTES_PER_TOKEN: usize = 16 << 10;
+
 /// How long the leader may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most bytes of ClusterTrustBundles that the lookups for all pods of a node read and copy. Each pod has its own
+/// copy, and all lookups are repeated when a bundle changes. Beyond this limit, a pod waits for its bundles.
+const BUNDLE_BYTES_MAX: usize = 64 << 20;
 
 /// Signs tokens on this node, or requests them from the leader.
 pub struct TokenIssuer {
@@ -83,6 +95,10 @@ pub(super) struct PodData {
     is_requested: bool,
     reads: Option<NodeReads>,
     cluster_objects: Option<BTreeMap<String, ByteString>>,
+    /// Whether `cluster_objects` must be looked up again.
+    is_outdated: bool,
+    /// The bytes that the last lookup counted towards [`BUNDLE_BYTES_MAX`].
+    bundle_bytes: usize,
     /// The pod's certificates, by the id of their `podCertificate` source. `certificates.rs` requests the certificates.
     pub(super) certificates: BTreeMap<u64, Renewal>,
     /// The tokens, certificates and cluster-scoped objects in one map; `None` until the pod has its first tokens.
@@ -95,6 +111,8 @@ pub(super) struct Tokens {
     pub(super) issuer: Option<TokenIssuer>,
     pub(super) pods: BTreeMap<Uid, PodData>,
     objects: NodeObjects,
+    /// The work since the last check began (see [`WORK_PER_CHECK_MAX`]).
+    work: usize,
     /// The term of the leader that assigned these pods.
     pub(super) leader_term: LeaderTerm,
 }
@@ -116,6 +134,7 @@ impl Tokens {
                 desired.maps.push((pod.data_key, None));
             }
         }
+        let mut bundle_bytes = self.bundle_bytes();
         let mut previous_pods = if desired.full {
             std::mem::take(&mut self.pods)
         } else {
@@ -132,10 +151,16 @@ impl Tokens {
                 continue;
             };
             let existing = self.pods.remove(uid).or_else(|| previous_pods.remove(uid));
+            if is_terminated(pod) {
+                // The pod starts no more containers. A node may have thousands of such pods.
+                desired
+                    .maps
+                    .extend(existing.map(|ended| (ended.data_key, None)));
+                continue;
+            }
             let existing =
                 existing.filter(|existing| existing.tokens == tokens && existing.reads == reads);
             let name = |name: &Option<String>| name.clone().unwrap_or_default();
-            let has_ended = is_terminated(pod);
             let mut pod = existing.unwrap_or_else(|| PodData {
                 data_key: Read::Tokens(ObjectKey::new(name(&meta.namespace), name(&meta.name))),
                 tokens,
@@ -145,21 +170,30 @@ impl Tokens {
                 is_requested: false,
                 reads,
                 cluster_objects: None,
+                is_outdated: true,
+                bundle_bytes: 0,
                 certificates: carrier::sources(pod)
                     .map(|source| (source.id(), Renewal::new(source)))
                     .collect(),
                 merged_data: None,
             });
-            if has_ended {
-                // The leader would reject these certificate requests.
-                pod.certificates.clear();
-            }
-            pod.refresh(self.issuer.as_mut(), &self.objects, now);
+            pod.refresh(
+                self.issuer.as_mut(),
+                &self.objects,
+                &mut bundle_bytes,
+                now,
+                &mut self.work,
+            );
             desired
                 .maps
                 .push((pod.data_key.clone(), pod.merged_data.clone()));
             self.pods.insert(uid.clone(), pod);
         }
+    }
+
+    /// The bytes that all pods count towards [`BUNDLE_BYTES_MAX`].
+    fn bundle_bytes(&self) -> usize {
+        self.pods.values().map(|pod| pod.bundle_bytes).sum()
     }
 
     /// Updates `objects` from this node's copy of the state. After a change, each pod must look up its objects again.
@@ -175,7 +209,7 @@ impl Tokens {
         let view = replica.or_else(|| issuer.followed.borrow().clone());
         if view.is_some_and(|view| self.objects.update(&view)) {
             for pod in self.pods.values_mut() {
-                pod.cluster_objects = None;
+                pod.is_outdated = true;
             }
         }
     }
@@ -185,9 +219,16 @@ impl Tokens {
         if self.pods.values().any(|pod| pod.reads.is_some()) {
             self.refresh_objects();
         }
-        let mut maps = Vec::new();
+        self.work = 0;
+        let (mut maps, mut bundle_bytes) = (Vec::new(), self.bundle_bytes());
         for pod in self.pods.values_mut() {
-            if pod.refresh(self.issuer.as_mut(), &self.objects, now) {
+            if pod.refresh(
+                self.issuer.as_mut(),
+                &self.objects,
+                &mut bundle_bytes,
+                now,
+                &mut self.work,
+            ) {
                 maps.push((pod.data_key.clone(), pod.merged_data.clone()));
             }
         }
@@ -200,21 +241,29 @@ impl Tokens {
 }
 
 impl PodData {
-    /// Renews the pod's data if it is due. Returns false if nothing has changed.
+    /// Renews the pod's data if it is due, and adds the effort to `work`. Does nothing if `work` has reached its limit.
+    /// Returns false if nothing has changed. `all_bundle_bytes` is the sum of `bundle_bytes` of all pods.
     fn refresh(
         &mut self,
         issuer: Option<&mut TokenIssuer>,
         objects: &NodeObjects,
+        all_bundle_bytes: &mut usize,
         now: Timestamp,
+        work: &mut usize,
     ) -> bool {
+        if *work >= WORK_PER_CHECK_MAX {
+            return false;
+        }
         let mut has_changed = false;
-        if let Some(reads) = self
-            .reads
-            .as_ref()
-            .filter(|_| self.cluster_objects.is_none())
+        let others_bytes = all_bundle_bytes.saturating_sub(self.bundle_bytes);
+        if let Some(reads) = self.reads.as_ref().filter(|_| self.is_outdated)
+            && (others_bytes < BUNDLE_BYTES_MAX || !reads.has_bundles())
         {
-            self.cluster_objects = Some(objects.find(reads));
-            has_changed = true;
+            let (found, bytes) = objects.find(reads);
+            *work += reads.source_count() * WORK_PER_SOURCE + bytes / BYTES_PER_TOKEN;
+            (self.cluster_objects, self.bundle_bytes) = (Some(found), bytes);
+            *all_bundle_bytes = others_bytes + bytes;
+            (self.is_outdated, has_changed) = (false, true);
         }
         let secret = issuer
             .as_ref()
@@ -224,6 +273,7 @@ impl PodData {
             let Some((signed_tokens, due)) = self.sign(issuer, now) else {
                 return false;
             };
+            *work += signed_tokens.len();
             (self.signed_tokens, self.due, self.secret) = (signed_tokens, due, secret);
             has_changed = true;
         }
@@ -236,6 +286,10 @@ impl PodData {
 
     /// Merges all of the pod's data into one map. Returns false if the map has not changed.
     pub(super) fn merge_data(&mut self) -> bool {
+        if self.reads.is_some() && self.cluster_objects.is_none() {
+            // The pod waits for its bundles. Without them, an optional source would become an empty file.
+            return false;
+        }
         let cluster_objects = self.cluster_objects.iter().flatten();
         let cluster_objects = cluster_objects.map(|(key, value)| (key.clone(), value.clone()));
         let cluster_objects =
@@ -407,7 +461,10 @@ impl Handler<TokensAnswered> for NodeAgent {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::agent::DesiredPod;
 
     /// A token may have a lifetime of a year, but it becomes invalid as soon as the secret that signed it is removed.
     #[test]
@@ -421,10 +478,38 @@ mod tests {
             is_requested: false,
             reads: None,
             cluster_objects: None,
+            is_outdated: true,
+            bundle_bytes: 0,
             certificates: BTreeMap::new(),
             merged_data: None,
         };
         let is_due = |secret: &str| pod.is_due(Timestamp::UNIX_EPOCH, Some(&secret.to_owned()));
         assert!(!is_due("old") && is_due("new"));
+    }
+
+    #[test]
+    fn work_beyond_the_limit_waits_for_the_next_check_and_ended_pods_get_nothing() {
+        let source = json!({"clusterTrustBundle": {"name": "b", "path": "p"}});
+        let sources = vec![source; WORK_PER_CHECK_MAX / WORK_PER_SOURCE];
+        let spec = json!({"containers": [], "volumes": [{"name": "v", "projected": {"sources": sources}}]});
+        let pod = |(uid, phase): (&str, &str)| {
+            let pod = json!({"metadata": {"name": uid, "uid": uid}, "spec": spec, "status": {"phase": phase}});
+            DesiredPod::new(serde_json::from_value(pod).unwrap(), true)
+        };
+        let mut desired = Desired {
+            upsert: [("a", "Failed"), ("b", "Pending"), ("c", "Pending")]
+                .map(pod)
+                .into(),
+            ..Desired::default()
+        };
+        let has_data = |tokens: &Tokens| -> Vec<bool> {
+            let pods = tokens.pods.values();
+            pods.map(|pod| pod.merged_data.is_some()).collect()
+        };
+        let mut tokens = Tokens::default();
+        tokens.add_to(&mut desired, Timestamp::UNIX_EPOCH);
+        assert_eq!(has_data(&tokens), [true, false]);
+        assert!(tokens.renew(Timestamp::UNIX_EPOCH).is_some());
+        assert_eq!(has_data(&tokens), [true, true]);
     }
 }

@@ -227,3 +227,29 @@ fn the_total_size_of_network_policies_in_a_namespace_is_limited() {
     let refused = refused.unwrap();
     assert!(refused.message.contains("may have at most"), "{refused}");
 }
+
+#[test]
+fn the_total_size_of_roles_is_limited() {
+    let rules =
+        json!([{"verbs": ["v".repeat(1_000_000)], "apiGroups": [""], "resources": ["pods"]}]);
+    let role = |n: usize| json!({"metadata": {"name": format!("r{n}")}, "rules": rules});
+    for (plural, expected) in [("roles", 2), ("clusterroles", 8)] {
+        let mut cluster = Cluster::new();
+        let first_refused = (0..10).find(|n| cluster.send(&post(plural, role(*n))).is_err());
+        assert_eq!(first_refused, Some(expected), "{plural}");
+    }
+}
+
+#[test]
+fn a_status_counts_towards_the_total_size_of_flow_schemas() {
+    let mut cluster = Cluster::new();
+    let meta = json!({"name": "a", "annotations": {"padding": "x".repeat(200_000)}});
+    let spec = json!({"priorityLevelConfiguration": {"name": "level"}});
+    cluster.create("flowschemas", json!({"metadata": meta, "spec": spec}));
+    let condition = json!({"type": "A", "status": "True", "message": "x".repeat(100_000)});
+    let change = json!({"status": {"conditions": [condition]}});
+    let refused = cluster
+        .send(&merge("flowschemas", "a/status", change))
+        .unwrap_err();
+    assert!(refused.message.contains("together may have"), "{refused}");
+}
